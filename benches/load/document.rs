@@ -19,18 +19,12 @@ pub(crate) fn build(servers: u16, times: u32) -> u128 {
         let group = name.group_name_for(&server).expect("a name");
         let primary = Address::new([10, 1, 0, 1].into(), number + 1).expect("an address");
         change.groups.insert(GroupName::clone(&group), new_group(primary));
-        listed.push(PoolServer {
-            name: server,
-            weight: 1,
-            group,
-        });
+        listed.push(PoolServer { name: server, weight: 1, group });
     }
     let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), listed)));
     change.pools = BTreeMap::from([(name, PoolChange { on: 0, config })]);
     let mut state = State::default();
-    let command = Command::ApplyFleet {
-        change: Box::new(change),
-    };
+    let command = Command::ApplyFleet { change: Box::new(change) };
     let at = Timestamp(1);
     apply(&mut state, &Entry::new(command, at));
     let pool = state.pool("large").expect("it was made");
@@ -44,10 +38,5 @@ pub(crate) fn build(servers: u16, times: u32) -> u128 {
 }
 
 fn new_group(primary: Address) -> NewGroup {
-    NewGroup {
-        primary,
-        instances: vec![(primary, None)],
-        quorum: 1,
-        own: Default::default(),
-    }
+    NewGroup { primary, instances: vec![(primary, None)], quorum: 1, own: Default::default() }
 }

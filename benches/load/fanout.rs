@@ -35,8 +35,7 @@ impl Load {
         let mut subscribers = Vec::with_capacity(self.subscribers);
         for number in 0..self.subscribers {
             let mut stream = subscribed(self.port)?;
-            poll.registry()
-                .register(&mut stream, Token(number), Interest::READABLE)?;
+            poll.registry().register(&mut stream, Token(number), Interest::READABLE)?;
             subscribers.push(stream);
         }
         println!("subscribed");
@@ -55,11 +54,7 @@ impl Load {
             let count = writer.read(&mut reply)?;
             assert!(reply[..count].starts_with(b"+OK"), "{}", reply[..count].escape_ascii());
         }
-        println!(
-            "{{\"first ms\": [{}], \"last ms\": [{}], \"lost\": {lost}}}",
-            list(&first),
-            list(&last)
-        );
+        println!("{{\"first ms\": [{}], \"last ms\": [{}], \"lost\": {lost}}}", list(&first), list(&last));
         io::stdin().read_line(&mut String::new())?;
         Ok(())
     }

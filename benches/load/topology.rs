@@ -78,10 +78,7 @@ impl Load {
             // Those that moved have what there is: the next version alone is news.
             std::thread::sleep(Duration::from_millis(200));
         }
-        println!(
-            "{}",
-            json!({"first ms": first, "last ms": last, "lost": wrong.lost, "repeated": wrong.repeated})
-        );
+        println!("{}", json!({"first ms": first, "last ms": last, "lost": wrong.lost, "repeated": wrong.repeated}));
         Ok(())
     }
 
@@ -95,11 +92,7 @@ impl Load {
             let mut stream = TcpStream::from_std(stream);
             let token = Token(2 * number + place);
             poll.registry().register(&mut stream, token, Interest::READABLE)?;
-            io::Result::Ok(Line {
-                stream,
-                decoder: ReplyDecoder::new(ReplyLimits::PEER),
-                input: BytesMut::new(),
-            })
+            io::Result::Ok(Line { stream, decoder: ReplyDecoder::new(ReplyLimits::PEER), input: BytesMut::new() })
         };
         Ok(Agent {
             node,
@@ -127,11 +120,7 @@ impl Load {
             poll.poll(&mut events, Some(left))?;
             for event in &events {
                 let agent = &mut agents[event.token().0 / 2];
-                let line = if event.token().0 % 2 == 0 {
-                    &mut agent.events
-                } else {
-                    &mut agent.documents
-                };
+                let line = if event.token().0 % 2 == 0 { &mut agent.events } else { &mut agent.documents };
                 for reply in line.replies()? {
                     match reply {
                         // `message`, the channel, and the pool with its version.
@@ -140,10 +129,7 @@ impl Load {
                             if newest.is_some_and(|newest| newest > agent.version) && !agent.asked {
                                 agent.asked = true;
                                 let version = agent.version.to_string();
-                                send(
-                                    &mut agent.documents.stream,
-                                    &["CFG", "TOPOLOGY", &self.pool, "SINCE", &version],
-                                )?;
+                                send(&mut agent.documents.stream, &["CFG", "TOPOLOGY", &self.pool, "SINCE", &version])?;
                             }
                         }
                         Reply::Bulk(_) => {

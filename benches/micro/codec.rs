@@ -40,9 +40,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
         bencher.iter_batched_ref(
             || (ReplyDecoder::new(ReplyLimits::INSTANCE), reply.clone()),
             |(decoder, bytes)| {
-                let Ok(Some(Reply::Bulk(text))) = decoder.decode(bytes) else {
-                    panic!("no reply")
-                };
+                let Ok(Some(Reply::Bulk(text))) = decoder.decode(bytes) else { panic!("no reply") };
                 parse_info(&text).unwrap()
             },
             BatchSize::SmallInput,
@@ -52,11 +50,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 
     let mut group = criterion.benchmark_group("encode");
     let address = Reply::Array(vec![Reply::bulk("127.100.0.1"), Reply::bulk("7000")]);
-    let message = Reply::Push(Reply::bulks([
-        "message",
-        "+switch-master",
-        "a 10.0.0.1 6379 10.0.0.2 6379",
-    ]));
+    let message = Reply::Push(Reply::bulks(["message", "+switch-master", "a 10.0.0.1 6379 10.0.0.2 6379"]));
     for (name, reply) in [("an address", address), ("a message", message)] {
         let mut out = BytesMut::new();
         group.bench_function(name, |bencher| {

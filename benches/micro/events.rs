@@ -16,11 +16,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(subscribers));
         group.bench_function(format!("{subscribers} subscribers"), |bencher| {
             bencher.iter(|| {
-                hub.publish_local(Event {
-                    revision: None,
-                    group: None,
-                    kind: EventKind::Tilt { entered: true },
-                });
+                hub.publish_local(Event { revision: None, group: None, kind: EventKind::Tilt { entered: true } });
                 for subscription in &mut subscriptions {
                     assert!(subscription.try_next(0).is_some());
                 }

@@ -47,11 +47,7 @@ fn info_of_primary(number: u32) -> String {
     for member in 1..=REPLICAS {
         let Address { ip, port } = address(number, member);
         let index = member - 1;
-        writeln!(
-            text,
-            "slave{index}:ip={ip},port={port},state=online,offset=5000,lag=0\r"
-        )
-        .unwrap();
+        writeln!(text, "slave{index}:ip={ip},port={port},state=online,offset=5000,lag=0\r").unwrap();
     }
     write!(
         text,
@@ -65,10 +61,8 @@ fn info_of_primary(number: u32) -> String {
 
 /// The INFO reply of the first replica of group `number`, as long as one of a real Redis.
 pub(crate) fn info_of_replica(primary: &str, number: u32) -> String {
-    let mut text = format!(
-        "# Server\r\nredis_version:7.0.15\r\nrun_id:{}\r\nuptime_in_seconds:1000\r\n",
-        run_id(number, 1)
-    );
+    let mut text =
+        format!("# Server\r\nredis_version:7.0.15\r\nrun_id:{}\r\nuptime_in_seconds:1000\r\n", run_id(number, 1));
     for line in 0..150 {
         writeln!(text, "some_counter_of_no_interest_{line}:1234567\r").unwrap();
     }
@@ -99,10 +93,7 @@ impl Fleet {
                 apply(&mut state, &at(command));
             }
         }
-        Self {
-            state: Arc::new(state),
-            sightings: seen,
-        }
+        Self { state: Arc::new(state), sightings: seen }
     }
 }
 
@@ -175,10 +166,7 @@ fn sightings(group: &Group, number: u32) -> BTreeMap<Address, Sighting> {
         reply_at: NOW,
         ..Sighting::default()
     };
-    BTreeMap::from([
-        (address(number, 0), seen(&primary)),
-        (address(number, 1), seen(&replica)),
-    ])
+    BTreeMap::from([(address(number, 0), seen(&primary)), (address(number, 1), seen(&replica))])
 }
 
 impl Sightings for Fleet {

@@ -17,10 +17,7 @@ use crate::fleet::{Fleet, NOW, WALL};
 pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("dispatch and encode");
     let fleet = Fleet::healthy(1_000);
-    let node = NodeStatus {
-        ready: true,
-        ..NodeStatus::default()
-    };
+    let node = NodeStatus { ready: true, ..NodeStatus::default() };
     let stats = Stats::default();
     let view = View {
         state: fleet.state.clone(),

@@ -12,9 +12,7 @@ fn playbooks() -> Vec<String> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations/ansible.md");
     let page = fs::read_to_string(page).unwrap();
     let blocks = page.split("```yaml\n").skip(1);
-    blocks
-        .map(|block| block.split("```").next().unwrap().to_owned())
-        .collect()
+    blocks.map(|block| block.split("```").next().unwrap().to_owned()).collect()
 }
 
 #[test]
@@ -34,10 +32,7 @@ fn the_playbooks_of_the_manual_apply_a_fleet_file_and_find_drift() {
     let [apply, drift, _reboot] = playbooks().try_into().expect("the page has three playbooks");
     fs::write(folder.join("fleet.yml"), apply).unwrap();
     fs::write(folder.join("drift.yml"), drift).unwrap();
-    let text = format!(
-        "[groups.alpha]\ninstances = [\"127.0.0.1:{}\"]\nquorum = 1\n",
-        redis.port
-    );
+    let text = format!("[groups.alpha]\ninstances = [\"127.0.0.1:{}\"]\nquorum = 1\n", redis.port);
     fs::write(folder.join("fleet.toml"), text).unwrap();
     let play = |words: &[&str]| {
         let mut command = installed.ansible().unwrap();

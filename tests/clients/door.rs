@@ -35,10 +35,7 @@ impl NodeCertificates {
         let (certificate, key) = authority.issue("node");
         let word = |path: PathBuf| path.display().to_string();
         let options = ["--tls-cert-file", &word(certificate), "--tls-key-file", &word(key)].map(str::to_owned);
-        Box::leak(Box::new(Self {
-            ca: word(authority.ca()),
-            options: options.into(),
-        }))
+        Box::leak(Box::new(Self { ca: word(authority.ca()), options: options.into() }))
     }
 }
 
@@ -81,9 +78,7 @@ impl Door {
             command.env("NODES_CA", &certificates.ca);
         }
         if self != Self::Open {
-            command
-                .env("NODES_USER", APPLICATION[0])
-                .env("NODES_PASSWORD", APPLICATION[1]);
+            command.env("NODES_USER", APPLICATION[0]).env("NODES_PASSWORD", APPLICATION[1]);
         }
     }
 }
@@ -92,9 +87,5 @@ impl Door {
 fn rules_of_applications() -> Vec<&'static str> {
     let lines = include_str!("../../docs/security/authentication.md").lines();
     let mut rules = lines.filter_map(|line| line.strip_prefix("    ACL SETUSER app on >PASSWORD "));
-    rules
-        .next()
-        .expect("the manual has rules for applications")
-        .split(' ')
-        .collect()
+    rules.next().expect("the manual has rules for applications").split(' ').collect()
 }

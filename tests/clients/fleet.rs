@@ -59,12 +59,9 @@ impl ClientRun {
         set(slow, "replica-priority", "0");
         // A moment as a primary gives the replica a replication id that no other member knows.
         let mut client = slow.client().unwrap();
-        for request in [
-            &["MULTI"][..],
-            &["REPLICAOF", "NO", "ONE"],
-            &["REPLICAOF", "127.0.0.1", &primary.to_string()],
-            &["EXEC"],
-        ] {
+        for request in
+            [&["MULTI"][..], &["REPLICAOF", "NO", "ONE"], &["REPLICAOF", "127.0.0.1", &primary.to_string()], &["EXEC"]]
+        {
             client.call(request);
         }
         replicas[1]
@@ -103,15 +100,8 @@ impl ClientRun {
         let traffic = self.program.traffic(mark);
         let primary = self.primary;
         let answer = self.group.at(primary).call(&["SMEMBERS", KEY]);
-        let stored: BTreeSet<u64> = answer
-            .items()
-            .iter()
-            .filter_map(|one| one.text().parse().ok())
-            .collect();
-        Outcome {
-            traffic,
-            lost: acknowledged.difference(&stored).count(),
-        }
+        let stored: BTreeSet<u64> = answer.items().iter().filter_map(|one| one.text().parse().ok()).collect();
+        Outcome { traffic, lost: acknowledged.difference(&stored).count() }
     }
 }
 
@@ -136,12 +126,7 @@ impl Fleet {
         let groups = start_groups(world, &clients);
         monitor(&mut cluster, &groups);
         door.close(&cluster);
-        let mut fleet = Self {
-            cluster,
-            clients: Vec::new(),
-            installed,
-            door,
-        };
+        let mut fleet = Self { cluster, clients: Vec::new(), installed, door };
         for (name, group) in clients.into_iter().zip(groups) {
             let members: Vec<u16> = group.members.iter().map(|one| one.port).collect();
             let proxy = match name {
@@ -149,19 +134,10 @@ impl Fleet {
                 "haproxy-lookup" => Some(HaProxy::by_lookup(world, &members, &nodes, &group.name, door)),
                 _ => None,
             };
-            let ports = proxy
-                .as_ref()
-                .map_or_else(|| nodes.clone(), |proxy| vec![proxy.primary, proxy.replica]);
+            let ports = proxy.as_ref().map_or_else(|| nodes.clone(), |proxy| vec![proxy.primary, proxy.replica]);
             let mut command = fleet.command(name);
             let program = Program::start(name, arguments(&mut command, &group.name, KEY, &ports));
-            fleet.clients.push(ClientRun {
-                name,
-                program,
-                primary: members[0],
-                group,
-                ports,
-                _proxy: proxy,
-            });
+            fleet.clients.push(ClientRun { name, program, primary: members[0], group, ports, _proxy: proxy });
         }
         fleet
     }
@@ -293,17 +269,12 @@ fn start_groups(world: &Lab, clients: &[&str]) -> Vec<Group> {
         let primary = Redis::start(world, &[]);
         let follow = format!("replicaof 127.0.0.1 {}", primary.port);
         let replicas = [(); 2].map(|()| Redis::start(world, &[&follow]));
-        Group {
-            name: format!("of-{name}"),
-            members: [primary].into_iter().chain(replicas).collect(),
-        }
+        Group { name: format!("of-{name}"), members: [primary].into_iter().chain(replicas).collect() }
     };
     let groups: Vec<Group> = clients.iter().map(start).collect();
     for group in &groups {
         let first = group.members[0].port;
-        wait_until("the replicas are in sync", SOON, || {
-            group.members[1..].iter().all(|one| one.follows(first))
-        });
+        wait_until("the replicas are in sync", SOON, || group.members[1..].iter().all(|one| one.follows(first)));
     }
     groups
 }

@@ -54,14 +54,7 @@ impl HaProxy {
         }
         let lookup = format!("SENTINEL\\ get-master-addr-by-name\\ {group}");
         for member in members {
-            section(
-                &mut text,
-                &format!("backend is-{member}"),
-                INFO,
-                "string role:master",
-                "redis",
-                &[*member],
-            );
+            section(&mut text, &format!("backend is-{member}"), INFO, "string role:master", "redis", &[*member]);
             section(
                 &mut text,
                 &format!("backend named-{member}"),
@@ -74,10 +67,7 @@ impl HaProxy {
                 let login = format!("AUTH\\ {}\\ {}", APPLICATION[0], APPLICATION[1]);
                 let checks = "  tcp-check connect\n";
                 let at = text.rfind(checks).expect("the section has checks") + checks.len();
-                text.insert_str(
-                    at,
-                    &format!("  tcp-check send {login}\\r\\n\n  tcp-check expect string +OK\n"),
-                );
+                text.insert_str(at, &format!("  tcp-check send {login}\\r\\n\n  tcp-check expect string +OK\n"));
             }
             if let Door::Tls(certificates) = door {
                 let at = text.rfind("backend named-").expect("the section");
@@ -104,11 +94,7 @@ impl HaProxy {
             assert!(ended.is_none(), "HAProxy ended: {ended:?}\n{text}");
             Client::connect(primary).is_ok()
         });
-        Self {
-            primary,
-            replica,
-            _process: process,
-        }
+        Self { primary, replica, _process: process }
     }
 }
 

@@ -10,9 +10,7 @@ pub(crate) struct Installed(Folders);
 
 /// A file of `tests/clients/programs`.
 pub(crate) fn program(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/clients/programs")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/programs").join(name)
 }
 
 /// A program for PHP. Its phpredis is a package of the system.
@@ -58,9 +56,7 @@ impl Installed {
     pub(crate) fn ansible(&self) -> Option<Command> {
         let folder = has_program("python3").then(|| self.0.get("python"))??;
         let mut command = Command::new("python3");
-        command
-            .arg(folder.join("bin/ansible-playbook"))
-            .env("PYTHONPATH", folder);
+        command.arg(folder.join("bin/ansible-playbook")).env("PYTHONPATH", folder);
         command.env("PYTHONDONTWRITEBYTECODE", "1");
         Some(command)
     }

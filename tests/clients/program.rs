@@ -66,12 +66,7 @@ impl Program {
                 read_lines.lock().unwrap().push(Line { at, report, text });
             }
         });
-        Self {
-            name: name.to_owned(),
-            child,
-            lines,
-            reader: Some(reader),
-        }
+        Self { name: name.to_owned(), child, lines, reader: Some(reader) }
     }
 
     /// The present position in the lines.
@@ -95,11 +90,7 @@ impl Program {
                 Report::Replica(port) => Some(port),
                 _ => None,
             };
-            lines
-                .iter()
-                .rev()
-                .find_map(port)
-                .is_some_and(|port| read_from.contains(&port))
+            lines.iter().rev().find_map(port).is_some_and(|port| read_from.contains(&port))
         });
         self.wait_more_writes();
     }
@@ -117,9 +108,7 @@ impl Program {
     /// Waits until the program reports a failed write after `mark`.
     #[track_caller]
     pub(crate) fn wait_failure(&mut self, mark: usize) {
-        self.wait("a write fails", mark, |lines| {
-            lines.iter().any(|line| matches!(line.report, Report::Failed))
-        });
+        self.wait("a write fails", mark, |lines| lines.iter().any(|line| matches!(line.report, Report::Failed)));
     }
 
     /// Waits until the program reports, after `mark`, that it is connected to this primary, and then an acknowledged write.
@@ -142,9 +131,7 @@ impl Program {
             }
             let ended = self.child.try_wait().unwrap();
             if ended.is_some() || now() > deadline {
-                let why = ended.map_or("not in time".to_owned(), |status| {
-                    format!("the program exited, {status}")
-                });
+                let why = ended.map_or("not in time".to_owned(), |status| format!("the program exited, {status}"));
                 panic!("{}: {what}: {why}; last lines:\n{}", self.name, self.end_of_lines(mark));
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -185,10 +172,7 @@ impl Program {
     pub(crate) fn traffic(&self, mark: usize) -> Traffic {
         let lines = self.lines.lock().unwrap();
         // A gap can start before the mark.
-        let before = lines[..mark]
-            .iter()
-            .rev()
-            .find(|line| matches!(line.report, Report::Wrote(_)));
+        let before = lines[..mark].iter().rev().find(|line| matches!(line.report, Report::Wrote(_)));
         let mut traffic = Traffic::default();
         let mut last = before.map(|line| line.at);
         for line in &lines[mark..] {
@@ -239,12 +223,7 @@ fn parse(text: &str) -> Report {
     let Ok(value) = serde_json::from_str::<serde_json::Value>(text) else {
         return Report::Trouble;
     };
-    let port = |name: &str| {
-        value
-            .get(name)
-            .and_then(|port| port.as_u64())
-            .and_then(|port| u16::try_from(port).ok())
-    };
+    let port = |name: &str| value.get(name).and_then(|port| port.as_u64()).and_then(|port| u16::try_from(port).ok());
     if let Some(value) = value.get("wrote").and_then(|value| value.as_u64()) {
         Report::Wrote(value)
     } else if value.get("failed").is_some() {

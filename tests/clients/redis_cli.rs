@@ -39,10 +39,7 @@ fn hints_of_redis_cli_are_those_of_sentinel() {
         command.arg(program("hints.py")).arg(port.to_string()).args(LINES);
         let output = command.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout)
-            .lines()
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
+        String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect::<Vec<_>>()
     };
     let (ours, theirs) = (hints(node.port), hints(sentinel.port));
     assert_eq!(theirs.len(), LINES.len());

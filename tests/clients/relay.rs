@@ -43,11 +43,7 @@ impl Relay {
                 }
             }
         });
-        Self {
-            port,
-            shared,
-            acceptor: Some(acceptor),
-        }
+        Self { port, shared, acceptor: Some(acceptor) }
     }
 
     /// Stops passing anything to the replicas. Other connections continue.

@@ -45,10 +45,7 @@ fn step(fleet: &mut Fleet, title: &str, act: impl FnOnce(&mut Fleet)) {
 /// The clients of a test. `CFGSERVER_TEST_CLIENTS=ioredis,redis-rs` limits them.
 fn wanted() -> Vec<&'static str> {
     let only = std::env::var("CFGSERVER_TEST_CLIENTS").ok();
-    let wanted = |name: &&&str| {
-        only.as_deref()
-            .is_none_or(|only| only.split(',').any(|one| one == **name))
-    };
+    let wanted = |name: &&&str| only.as_deref().is_none_or(|only| only.split(',').any(|one| one == **name));
     CLIENTS.iter().filter(wanted).copied().collect()
 }
 

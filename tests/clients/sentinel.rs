@@ -24,10 +24,7 @@ impl Sentinel {
             let answer = Client::connect(port).and_then(|mut client| client.try_call(&["PING"]));
             answer.is_ok()
         });
-        Self {
-            port,
-            _process: process,
-        }
+        Self { port, _process: process }
     }
 
     pub(crate) fn client(&self) -> Client {

@@ -50,11 +50,7 @@ impl BothSystems {
             assert!(answer.is_ok(), "{answer}");
             cluster::set(&mut client, NAME, "down-after-milliseconds", 5_000);
         }
-        let both = Self {
-            cluster: nodes,
-            sentinels,
-            groups,
-        };
+        let both = Self { cluster: nodes, sentinels, groups };
         for protocol in ["2", "3"] {
             for connection in [0, 1] {
                 wait_until("all instances are found and healthy", FOLLOW, || {
@@ -112,21 +108,13 @@ fn instances_have_the_fields_of_sentinel_in_the_same_order() {
         let mut clients = both.clients(protocol);
         for (lookup, _) in LOOKUPS {
             let [theirs, ours] = [0, 1].map(|at| look_up(&mut clients[at], lookup));
-            assert_eq!(
-                matches!(theirs, Value::Map(_)),
-                matches!(ours, Value::Map(_)),
-                "{lookup}: {ours}"
-            );
+            assert_eq!(matches!(theirs, Value::Map(_)), matches!(ours, Value::Map(_)), "{lookup}: {ours}");
             let wanted = names(&entries(&theirs)[0]);
             for entry in entries(&ours) {
                 let maps = matches!(entry, Value::Map(_));
                 assert_eq!(maps, protocol == "3", "{lookup} under protocol {protocol}: {entry}");
                 let got = names(&entry);
-                assert_eq!(
-                    got.get(..wanted.len()),
-                    Some(&wanted[..]),
-                    "{lookup} under protocol {protocol}"
-                );
+                assert_eq!(got.get(..wanted.len()), Some(&wanted[..]), "{lookup} under protocol {protocol}");
             }
         }
     }
@@ -136,10 +124,7 @@ fn instances_have_the_fields_of_sentinel_in_the_same_order() {
 fn events(subscriber: &Subscriber, [primary, replica]: [u16; 2]) -> BTreeMap<String, BTreeSet<String>> {
     let mut events: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for event in subscriber.heard() {
-        let payload = event
-            .payload
-            .replace(&primary.to_string(), "OLD")
-            .replace(&replica.to_string(), "NEW");
+        let payload = event.payload.replace(&primary.to_string(), "OLD").replace(&replica.to_string(), "NEW");
         events.entry(event.channel).or_default().insert(payload);
     }
     events
@@ -152,20 +137,11 @@ fn the_events_of_a_failover_are_those_of_sentinel() {
     let ports = [0, 1].map(|at| [0, 1].map(|member: usize| both.groups[at].members[member].port));
     for protocol in ["2", "3"] {
         // The failover of the first protocol has exchanged primary and replica.
-        let ports = if protocol == "2" {
-            ports
-        } else {
-            ports.map(|[old, new]| [new, old])
-        };
-        let subscribers: Vec<Subscriber> = both
-            .clients(protocol)
-            .into_iter()
-            .map(|client| Subscriber::open(client, "*"))
-            .collect();
+        let ports = if protocol == "2" { ports } else { ports.map(|[old, new]| [new, old]) };
+        let subscribers: Vec<Subscriber> =
+            both.clients(protocol).into_iter().map(|client| Subscriber::open(client, "*")).collect();
         for client in &mut both.clients(protocol) {
-            wait_until("the failover is accepted", FOLLOW, || {
-                client.call(&["SENTINEL", "FAILOVER", NAME]).is_ok()
-            });
+            wait_until("the failover is accepted", FOLLOW, || client.call(&["SENTINEL", "FAILOVER", NAME]).is_ok());
         }
         for subscriber in &subscribers {
             subscriber.wait("+switch-master", NAME, FOLLOW);
@@ -174,11 +150,7 @@ fn the_events_of_a_failover_are_those_of_sentinel() {
         let [theirs, ours] = [0, 1].map(|at| events(&subscribers[at], ports[at]));
         for event in EVENTS {
             assert!(theirs.contains_key(*event), "Sentinel publishes {event}: {theirs:?}");
-            assert_eq!(
-                ours.get(*event),
-                theirs.get(*event),
-                "{event} under protocol {protocol}"
-            );
+            assert_eq!(ours.get(*event), theirs.get(*event), "{event} under protocol {protocol}");
         }
         drop(subscribers);
     }

@@ -65,11 +65,8 @@ impl Writer {
     fn lost(&self, primary: &Redis) -> Vec<u64> {
         let confirmed = self.program.written_since(0);
         let keys = primary.call(&["KEYS", &format!("{}*", self.prefix)]);
-        let stored: BTreeSet<u64> = keys
-            .items()
-            .iter()
-            .map(|key| key.text()[self.prefix.len()..].parse().unwrap())
-            .collect();
+        let stored: BTreeSet<u64> =
+            keys.items().iter().map(|key| key.text()[self.prefix.len()..].parse().unwrap()).collect();
         let lost = Vec::from_iter(confirmed.difference(&stored).copied());
         eprintln!("{:<22} confirmed {:>4}, lost {lost:?}", self.name, confirmed.len());
         lost
@@ -83,9 +80,7 @@ fn start_group(world: &Lab, cluster: &mut Cluster) -> (Group, Relay) {
     for _ in 0..REPLICAS {
         members.push(Redis::start(world, &[&format!("replicaof 127.0.0.1 {}", relay.port)]));
     }
-    wait_until("the replicas are in sync", SOON, || {
-        members[1..].iter().all(|replica| replica.follows(relay.port))
-    });
+    wait_until("the replicas are in sync", SOON, || members[1..].iter().all(|replica| replica.follows(relay.port)));
     let name = GROUP.to_owned();
     let group = Group { name, members };
 
@@ -157,9 +152,5 @@ fn a_crash_loses_a_confirmed_write_with_a_naive_wait_and_none_with_the_forms_of_
     safe.retain(|writer| !writer.lost(new_primary).is_empty());
     let losers = Vec::from_iter(safe.iter().map(|writer| writer.name));
     assert!(losers.is_empty(), "confirmed writes were lost by {losers:?}");
-    assert_eq!(
-        naive.lost(new_primary).len(),
-        1,
-        "the naive form loses its pending write"
-    );
+    assert_eq!(naive.lost(new_primary).len(), 1, "the naive form loses its pending write");
 }

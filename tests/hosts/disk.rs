@@ -15,10 +15,7 @@ impl Disk {
     pub(crate) fn new(folder: &Path, mib: u64) -> Self {
         fs::create_dir_all(folder).unwrap();
         run(&format!("mount -t tmpfs -o size={mib}m tmpfs {}", folder.display()));
-        Self {
-            folder: folder.to_owned(),
-            is_protected: false,
-        }
+        Self { folder: folder.to_owned(), is_protected: false }
     }
 
     /// Where its user keeps files.

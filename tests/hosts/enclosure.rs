@@ -59,15 +59,7 @@ pub(crate) fn enter(words: &[String], variables: &[(&str, &str)]) -> Result<Exit
     if !is_root {
         line.extend(["--user", "--map-root-user"]);
     }
-    line.extend([
-        "--net",
-        "--mount",
-        "--pid",
-        "--fork",
-        "--kill-child",
-        "--mount-proc",
-        "--",
-    ]);
+    line.extend(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"]);
     if !can(&line) {
         return Err(format!(
             "no namespaces for hosts here: `{} true` fails. Run as root, with sudo, or where unprivileged user \

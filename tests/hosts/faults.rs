@@ -73,11 +73,7 @@ pub(crate) const ALL: &[Fault] = &[
     fault("freeze-primary", LONG, processes::freeze_primary),
     fault("freeze-primary-race", RACE, processes::freeze_primary),
     fault("freeze-replica", LONG, processes::freeze_replica),
-    fault(
-        "freeze-primary-and-replica",
-        LONG,
-        processes::freeze_primary_and_replica,
-    ),
+    fault("freeze-primary-and-replica", LONG, processes::freeze_primary_and_replica),
     fault("freeze-leader-and-primary", LONG, processes::freeze_leader_and_primary),
     fault("disk-full-leader", BLINK, resources::disk_full_leader),
     fault("disk-full-follower", BLINK, resources::disk_full_follower),

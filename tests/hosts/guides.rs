@@ -23,11 +23,8 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 3] = [
-    ("daily-tasks", daily_tasks::follow),
-    ("sentinel", sentinel::follow),
-    ("twemproxy", twemproxy::follow),
-];
+pub(crate) const ALL: [(&str, fn()); 3] =
+    [("daily-tasks", daily_tasks::follow), ("sentinel", sentinel::follow), ("twemproxy", twemproxy::follow)];
 
 /// Runs `--guide NAME` in an enclosure of its own.
 pub(crate) fn main(words: &[String]) -> ExitCode {
@@ -37,10 +34,7 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
     enclosure::furnish();
     network::open();
     machine::furnish();
-    let (name, follow) = ALL
-        .iter()
-        .find(|(name, _)| words.get(1).is_some_and(|word| word == name))
-        .unwrap();
+    let (name, follow) = ALL.iter().find(|(name, _)| words.get(1).is_some_and(|word| word == name)).unwrap();
     follow();
     println!("{name}: typed as it stands, it ends well");
     ExitCode::SUCCESS
@@ -52,9 +46,7 @@ fn start_nodes(machines: &[Machine; 3], port: u16) -> Page {
     let init = page.take("cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3");
     let said = machines[0].types(&match port {
         26_379 => init,
-        _ => init
-            .replace(',', &format!(":{port},"))
-            .replace(" --protect", &format!(":{port} --protect")),
+        _ => init.replace(',', &format!(":{port},")).replace(" --protect", &format!(":{port} --protect")),
     });
     let steps = [page.take("install "), page.take("systemctl enable --now")];
     assert!(steps.iter().all(|step| said.contains(step)), "{said}");
@@ -63,9 +55,7 @@ fn start_nodes(machines: &[Machine; 3], port: u16) -> Page {
             machine.write(name, &machines[0].types(&format!("cat cfgserver-cluster/{name}")));
         }
         // The namespace has no group but root's.
-        steps
-            .iter()
-            .for_each(|step| _ = machine.types(&step.replace("-g cfgserver", "-g root")));
+        steps.iter().for_each(|step| _ = machine.types(&step.replace("-g cfgserver", "-g root")));
     }
     for machine in machines {
         machine.until("cfgserver node list", "leader");

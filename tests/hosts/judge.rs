@@ -135,11 +135,7 @@ impl Judge {
                 for span in both(&spans(one), &spans(other)) {
                     let current = watch.heard.primary_at(&group.name, group.first, span.to + TOLD_MS);
                     let (first, second) = (group.accepted[one].0, group.accepted[other].0);
-                    let (old, new) = if current == first {
-                        (second, first)
-                    } else {
-                        (first, second)
-                    };
+                    let (old, new) = if current == first { (second, first) } else { (first, second) };
                     let timeline = scene.reach.timeline(old);
                     let overlap = Overlap {
                         group: group.name.clone(),
@@ -163,9 +159,7 @@ impl Judge {
         }
         let text = format!("two primaries without excuse: {overlap:?}");
         if report.late_ms > STARVED_MS {
-            report
-                .doubts
-                .push(format!("{text}; but the runner itself woke {} ms late", report.late_ms));
+            report.doubts.push(format!("{text}; but the runner itself woke {} ms late", report.late_ms));
         } else {
             report.violate(text);
         }
@@ -215,7 +209,5 @@ pub(crate) fn take_tally(watch: &Watch) -> Tally {
 /// For the report: instances by their addresses.
 pub(crate) fn names(scene: &Scene) -> Vec<(Ipv4Addr, String)> {
     let members = scene.groups.iter().flat_map(|group| &group.members);
-    members
-        .map(|member| (member.host.ip, member.host.name.clone()))
-        .collect()
+    members.map(|member| (member.host.ip, member.host.name.clone())).collect()
 }

@@ -39,13 +39,7 @@ impl Keeper {
             ("--node-password-file", password.display().to_string()),
         ];
         let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
-        Self {
-            host: Host::new(name, ip),
-            folder,
-            disk,
-            words: words.collect(),
-            process: Service::default(),
-        }
+        Self { host: Host::new(name, ip), folder, disk, words: words.collect(), process: Service::default() }
     }
 
     /// The same with more options.

@@ -16,18 +16,13 @@ const WRITES: u64 = 10;
 const AGAIN: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(scene: &mut Scene, watch: &Watch, kills: u64) -> KillsReport {
-    let mut report = KillsReport {
-        began_ms: ms(),
-        ..KillsReport::default()
-    };
+    let mut report = KillsReport { began_ms: ms(), ..KillsReport::default() };
     take_tally(watch);
     while report.kills < kills && report.violations.is_empty() {
         let at_work = within(AGAIN, || (tally(watch).acknowledged >= WRITES).then_some(()));
         report.operator.add(take_tally(watch));
         if at_work.is_none() {
-            report
-                .violations
-                .push(format!("operators are hardly served before kill {}", report.kills));
+            report.violations.push(format!("operators are hardly served before kill {}", report.kills));
         }
         if scene.moves
             && well::is_moved(scene)
@@ -51,30 +46,22 @@ pub(crate) fn run(scene: &mut Scene, watch: &Watch, kills: u64) -> KillsReport {
             scene.restart_node(*node);
         }
         let Some(at) = within(AGAIN, || acknowledged(watch, struck)) else {
-            report
-                .violations
-                .push(format!("no operator is served after kill {}", report.kills));
+            report.violations.push(format!("no operator is served after kill {}", report.kills));
             break;
         };
         report.again_after_ms.push(at - struck);
         let agreement = well::agree(scene, watch);
         if let Some(text) = agreement.differ {
-            report
-                .violations
-                .push(format!("after kill {}, nodes do not agree: {text}", report.kills));
+            report.violations.push(format!("after kill {}, nodes do not agree: {text}", report.kills));
         }
         for lost in agreement.lost {
-            report
-                .violations
-                .push(format!("after kill {}, acknowledged and gone: {lost:?}", report.kills));
+            report.violations.push(format!("after kill {}, acknowledged and gone: {lost:?}", report.kills));
             report.operator_lost.push(lost);
         }
     }
     report.ended_ms = ms();
     if let Err(complaint) = well::wait(scene, watch, report.ended_ms) {
-        report
-            .violations
-            .push(format!("not all was well after the kills: {complaint}"));
+        report.violations.push(format!("not all was well after the kills: {complaint}"));
     }
     report.operator.add(take_tally(watch));
     report
@@ -88,11 +75,7 @@ fn tally(watch: &Watch) -> Tally {
 
 /// Half of the time the leader, else any; now and then two at once.
 fn victims(scene: &mut Scene) -> Vec<usize> {
-    let first = if scene.chance.permille(500) {
-        scene.leader()
-    } else {
-        scene.chance.index(scene.nodes.len())
-    };
+    let first = if scene.chance.permille(500) { scene.leader() } else { scene.chance.index(scene.nodes.len()) };
     let mut victims = vec![first];
     if scene.chance.permille(200) {
         victims.push(scene.other_node(first));

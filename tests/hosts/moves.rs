@@ -16,16 +16,7 @@ const ASKED: Duration = Duration::from_secs(30);
 /// Creates the user, and switches planned work on.
 pub(crate) fn open(scene: &Scene) {
     let password = format!(">{}", LOGIN[1]);
-    scene.insist(&[
-        "ACL",
-        "SETUSER",
-        LOGIN[0],
-        "on",
-        &password,
-        "allkeys",
-        "allchannels",
-        "allcommands",
-    ]);
+    scene.insist(&["ACL", "SETUSER", LOGIN[0], "on", &password, "allkeys", "allchannels", "allcommands"]);
     let answer = ask(scene, &["CFG", "CHANGES", "RESUME"]);
     answer.unwrap_or_else(|why| panic!("planned work cannot be switched on: {why}"));
 }
@@ -60,10 +51,7 @@ pub(crate) fn begin(scene: &mut Scene) -> Result<(), String> {
         let size = scene.groups[group].members.len();
         let leaves = (joins + 1 + scene.chance.index(size - 1)) % size;
         let address = |member: usize| format!("{}:{PORT}", scene.ip((group, member)));
-        ask(
-            scene,
-            &["CFG", "REPLICA", "ADD", &name, &address(joins), "DISCARD-DATA"],
-        )?;
+        ask(scene, &["CFG", "REPLICA", "ADD", &name, &address(joins), "DISCARD-DATA"])?;
         ask(scene, &["CFG", "REPLICA", "REMOVE", &name, &address(leaves)])?;
         scene.groups[group].out = leaves;
     }
@@ -72,20 +60,14 @@ pub(crate) fn begin(scene: &mut Scene) -> Result<(), String> {
 
 /// What the nodes say of a group that has not moved yet. Groups that are held are resumed, as an operator would.
 pub(crate) fn why_not(scene: &Scene, group: &str) -> String {
-    let answer = scene
-        .nodes
-        .iter()
-        .find_map(|node| as_mover(node, &["CFG", "CHANGES", group]));
+    let answer = scene.nodes.iter().find_map(|node| as_mover(node, &["CFG", "CHANGES", group]));
     let Some(answer) = answer else {
         return "no node says why".to_owned();
     };
     let lines: Vec<&str> = answer.items().iter().map(Value::text).collect();
     if lines.iter().any(|line| line.starts_with("HELD")) {
         // It is asked again until the group is well.
-        _ = scene
-            .nodes
-            .iter()
-            .find_map(|node| as_mover(node, &["CFG", "CHANGES", "RESUME", group]));
+        _ = scene.nodes.iter().find_map(|node| as_mover(node, &["CFG", "CHANGES", "RESUME", group]));
     }
     lines.join("; ")
 }

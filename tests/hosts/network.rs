@@ -25,11 +25,7 @@ pub(crate) fn open() {
 /// Nothing goes any more between hosts on this side and all others.
 pub(crate) fn part(hosts: &[&Host], side: &[Ipv4Addr]) {
     let is_there = |host: &&&Host| side.contains(&host.ip);
-    let others: Vec<Ipv4Addr> = hosts
-        .iter()
-        .filter(|host| !is_there(host))
-        .map(|host| host.ip)
-        .collect();
+    let others: Vec<Ipv4Addr> = hosts.iter().filter(|host| !is_there(host)).map(|host| host.ip).collect();
     for host in hosts {
         host.deafen(if is_there(&host) { &others } else { side });
     }
@@ -51,10 +47,7 @@ impl Host {
         run(&format!("ip -n {name} link set lo up"));
         run(&format!("ip -n {name} addr add {ip}/8 dev eth0"));
         run(&format!("ip -n {name} link set eth0 up"));
-        let host = Self {
-            name: name.to_owned(),
-            ip,
-        };
+        let host = Self { name: name.to_owned(), ip };
         host.nft("add table ip faults");
         host.nft("add set ip faults deaf { type ipv4_addr ; }");
         host.nft("add chain ip faults lossy");
@@ -91,17 +84,13 @@ impl Host {
 
     /// Loses this share of the packets that arrive from other hosts.
     pub(crate) fn lose(&self, permille: u64) {
-        self.nft(&format!(
-            "add rule ip faults lossy numgen random mod 1000 < {permille} drop"
-        ));
+        self.nft(&format!("add rule ip faults lossy numgen random mod 1000 < {permille} drop"));
     }
 
     /// A narrow link: what the host sends waits in a queue, and what does not fit into it is lost.
     pub(crate) fn narrow(&self, kbit: u64, queue_ms: u64) {
         let name = &self.name;
-        run(&format!(
-            "tc -n {name} qdisc replace dev eth0 root tbf rate {kbit}kbit burst 3000 latency {queue_ms}ms"
-        ));
+        run(&format!("tc -n {name} qdisc replace dev eth0 root tbf rate {kbit}kbit burst 3000 latency {queue_ms}ms"));
     }
 
     /// Ends every fault of this host's network.

@@ -119,13 +119,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         lost = judge.lost_confirmed(&run.fleet, &run.clients);
     }
     let late_ms = run.clients.pulse.take_ms();
-    let Run {
-        clients,
-        mut tally,
-        story,
-        fleet,
-        ..
-    } = run;
+    let Run { clients, mut tally, story, fleet, .. } = run;
     clients.end();
     if late_ms > STARVED_MS && !lost.is_empty() {
         eprintln!("the machine was overloaded: the runner itself woke {late_ms} ms late");
@@ -145,11 +139,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     tally.report(&options.report, &kinds);
     println!("report of all runs: {}", options.report.display());
     if lost.is_empty() {
-        println!(
-            "seed {}: {done} rounds in {} s, no violation",
-            options.seed,
-            ms() / 1_000
-        );
+        println!("seed {}: {done} rounds in {} s, no violation", options.seed, ms() / 1_000);
         return ExitCode::SUCCESS;
     }
     keep(&logs);
@@ -158,11 +148,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     for line in &lost {
         eprintln!("VIOLATION: {line}");
     }
-    eprintln!(
-        "again: scripts/operate {}; logs: {}",
-        words[1..].join(" "),
-        logs.display()
-    );
+    eprintln!("again: scripts/operate {}; logs: {}", words[1..].join(" "), logs.display());
     ExitCode::FAILURE
 }
 

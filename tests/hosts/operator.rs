@@ -210,10 +210,6 @@ fn settle(register: &mut Register, name: &str, answer: &Value, effect: Held) -> 
 /// The value of a register as a node tells it: see [`Operator::choose`] for which setting stands for what.
 fn held(name: &str, masters: &Value) -> Held {
     let found = masters.items().iter().find(|one| one.field("name") == Some(name))?;
-    let setting = if name.starts_with("op-") {
-        "down-after-milliseconds"
-    } else {
-        "failover-timeout"
-    };
+    let setting = if name.starts_with("op-") { "down-after-milliseconds" } else { "failover-timeout" };
     found.field(setting)?.parse().ok()
 }

@@ -73,11 +73,7 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
             _ => return Err(format!("unknown option: {word}")),
         }
     }
-    if let Some(name) = options
-        .faults
-        .iter()
-        .find(|name| ALL.iter().all(|fault| fault.name != **name))
-    {
+    if let Some(name) = options.faults.iter().find(|name| ALL.iter().all(|fault| fault.name != **name)) {
         return Err(format!("there is no fault {name}: see --list"));
     }
     if options.minutes == 0 && options.faults.is_empty() && options.kills == 0 {

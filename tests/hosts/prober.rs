@@ -23,12 +23,7 @@ impl Accepted {
     pub(crate) fn between(&self, from: u64, to: u64) -> Vec<Span> {
         let spans = self.0.lock().unwrap();
         let inside = spans.iter().filter(|span| span.to > from && span.from < to);
-        inside
-            .map(|span| Span {
-                from: span.from.max(from),
-                to: span.to.min(to),
-            })
-            .collect()
+        inside.map(|span| Span { from: span.from.max(from), to: span.to.min(to) }).collect()
     }
 }
 

@@ -102,11 +102,7 @@ impl Group {
             };
             Redis::new(&format!("redis-{number}-{member}"), ip(member), &options)
         };
-        Self {
-            name: format!("g{number}"),
-            members: (1..=size + 1).map(member).collect(),
-            out: usize::from(size),
-        }
+        Self { name: format!("g{number}"), members: (1..=size + 1).map(member).collect(), out: usize::from(size) }
     }
 
     /// How many instances it is to have.

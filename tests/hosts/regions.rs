@@ -23,11 +23,7 @@ impl Region {
     }
 
     pub(crate) fn of_node(place: usize) -> Self {
-        if place.is_multiple_of(2) {
-            Self::East
-        } else {
-            Self::West
-        }
+        if place.is_multiple_of(2) { Self::East } else { Self::West }
     }
 
     pub(crate) fn of_member(place: usize) -> Self {

@@ -113,10 +113,7 @@ impl Report {
             fs::create_dir_all(folder).unwrap();
         }
         replace(&self.path, &page::page(self));
-        replace(
-            &self.path.with_extension("json"),
-            &serde_json::to_string_pretty(self).unwrap(),
-        );
+        replace(&self.path.with_extension("json"), &serde_json::to_string_pretty(self).unwrap());
     }
 }
 

@@ -41,11 +41,7 @@ pub(crate) fn run(options: &Options, words: &[String]) -> ExitCode {
         report.violations.push(format!("all was never well: {complaint}"));
     }
     watch.pulse.take_ms();
-    println!(
-        "all is well after {} ms; {} nodes, {GROUPS} groups",
-        ms(),
-        options.nodes
-    );
+    println!("all is well after {} ms; {} nodes, {GROUPS} groups", ms(), options.nodes);
     if options.prove {
         return prove(&mut scene, &watch);
     }
@@ -168,10 +164,7 @@ pub(crate) fn keep_logs(folder: &Path) {
         let name = entry.file_name().to_string_lossy().into_owned();
         // The secret is no folder.
         let _ = fs::copy(entry.path().join("log"), folder.join(format!("{name}.log")));
-        let _ = fs::copy(
-            entry.path().join("starts.log"),
-            folder.join(format!("{name}-starts.log")),
-        );
+        let _ = fs::copy(entry.path().join("starts.log"), folder.join(format!("{name}-starts.log")));
     }
 }
 
@@ -204,9 +197,7 @@ fn strike(scene: &mut Scene, watch: &Watch, judge: &mut Judge, fault: Fault, num
 }
 
 fn tell(fault: &FaultReport) {
-    let well = fault
-        .well_ms
-        .map_or("never".to_owned(), |well| format!("{} ms", well - fault.healed_ms));
+    let well = fault.well_ms.map_or("never".to_owned(), |well| format!("{} ms", well - fault.healed_ms));
     let overlap = fault.overlaps.iter().map(|one| one.lasted_ms).max().unwrap_or(0);
     println!(
         "{:>3} {:>7.1} s  {}: {}; lasted {} ms, lost {}, two primaries {overlap} ms, well after {well}, late {} ms",
@@ -236,9 +227,8 @@ struct Sequence {
 impl Sequence {
     fn new(options: &Options, possible: &[Fault]) -> Self {
         let named = options.faults.iter();
-        let named: Vec<Fault> = named
-            .filter_map(|name| possible.iter().find(|fault| fault.name == name).copied())
-            .collect();
+        let named: Vec<Fault> =
+            named.filter_map(|name| possible.iter().find(|fault| fault.name == name).copied()).collect();
         Self {
             named: named.into_iter(),
             kinds: possible.to_vec(),
@@ -271,14 +261,8 @@ fn machine() -> String {
     let said = |program: &str, word: &str| {
         let output = Command::new(program).arg(word).output().ok();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-        text.and_then(|text| text.lines().next().map(str::to_owned))
-            .unwrap_or_default()
+        text.and_then(|text| text.lines().next().map(str::to_owned)).unwrap_or_default()
     };
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
-    format!(
-        "{} cores, Linux {}, {}",
-        cores,
-        said("uname", "-r"),
-        said("redis-server", "--version")
-    )
+    format!("{} cores, Linux {}, {}", cores, said("uname", "-r"), said("redis-server", "--version"))
 }

@@ -59,12 +59,8 @@ impl Scene {
         let peers: Vec<String> = (1..=nodes).map(|id| format!("{id}={}:{NODE_PORT}", ip(id))).collect();
         let peers = peers.join(",");
         let mut scene = Self {
-            nodes: (1..=nodes)
-                .map(|id| Node::new(u64::from(id), ip(id), &peers, &secret))
-                .collect(),
-            groups: (1..=groups)
-                .map(|number| Group::start(number, 3 + u8::from(has_regions)))
-                .collect(),
+            nodes: (1..=nodes).map(|id| Node::new(u64::from(id), ip(id), &peers, &secret)).collect(),
+            groups: (1..=groups).map(|number| Group::start(number, 3 + u8::from(has_regions))).collect(),
             keepers: Vec::new(),
             reach: Reach::default(),
             chance: Chance::new(seed),

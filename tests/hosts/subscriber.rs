@@ -127,12 +127,7 @@ impl Subscriber {
             let text = format!("{}: {} after {known}", self.node, payload.text());
             self.heard.breaks.lock().unwrap().push(text);
         }
-        self.heard.switches.lock().unwrap().push(Switch {
-            at: ms(),
-            group: group.to_owned(),
-            old,
-            new,
-        });
+        self.heard.switches.lock().unwrap().push(Switch { at: ms(), group: group.to_owned(), old, new });
         self.told.tell(group, new);
         Some(())
     }

@@ -28,11 +28,7 @@ impl WallClock {
         env.arg(format!("LD_PRELOAD={}", library.display()));
         env.arg(format!("FAKETIME_TIMESTAMP_FILE={}", self.0.display()));
         // A monotonic clock does not go back.
-        env.args([
-            "FAKETIME_NO_CACHE=1",
-            "FAKETIME_DONT_FAKE_MONOTONIC=1",
-            "DONT_FAKE_MONOTONIC=1",
-        ]);
+        env.args(["FAKETIME_NO_CACHE=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "DONT_FAKE_MONOTONIC=1"]);
     }
 }
 

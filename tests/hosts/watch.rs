@@ -83,11 +83,8 @@ impl Watch {
             };
             self.crew.join(|| writer.run());
             for member in &group.members {
-                let prober = Prober {
-                    at: member.address(),
-                    accepted: Accepted::default(),
-                    stop: self.crew.stop.clone(),
-                };
+                let prober =
+                    Prober { at: member.address(), accepted: Accepted::default(), stop: self.crew.stop.clone() };
                 watched.accepted.push((member.host.ip, prober.accepted.clone()));
                 self.crew.join(|| prober.run());
             }

@@ -20,14 +20,12 @@ const AGREED: Duration = Duration::from_secs(60);
 /// Waits until all is well after `healed`; answers when that was, or what still is not.
 pub(crate) fn wait(scene: &mut Scene, watch: &Watch, healed: u64) -> Result<u64, String> {
     let mut complaint = String::new();
-    let well = within(WELL, || {
-        match hosts_complaint(scene).or_else(|| clients_complaint(watch, healed)) {
-            Some(text) => {
-                complaint = text;
-                None
-            }
-            None => Some(ms()),
+    let well = within(WELL, || match hosts_complaint(scene).or_else(|| clients_complaint(watch, healed)) {
+        Some(text) => {
+            complaint = text;
+            None
         }
+        None => Some(ms()),
     });
     well.ok_or(complaint)
 }
@@ -71,11 +69,7 @@ fn hosts_complaint(scene: &mut Scene) -> Option<String> {
         let Some(primary) = first.primary(&group.name) else {
             return Some(format!("{}: no primary", group.name));
         };
-        let inside = group
-            .members
-            .iter()
-            .enumerate()
-            .filter(|(place, _)| *place != group.out);
+        let inside = group.members.iter().enumerate().filter(|(place, _)| *place != group.out);
         for (_, member) in inside {
             let ip = member.host.ip;
             // In another region one copies the primary, itself or through a keeper, and the others copy that one.
@@ -141,11 +135,7 @@ pub(crate) fn agree(scene: &Scene, watch: &Watch) -> Agreement {
         let compare = |ledger: &mut Ledger| ledger.compare(&view.masters);
         ledgers.iter_mut().flat_map(|ledger| compare(ledger)).collect()
     });
-    Agreement {
-        took_ms: ms() - began,
-        lost: lost.unwrap_or_default(),
-        differ: agreed.is_none().then_some(differ),
-    }
+    Agreement { took_ms: ms() - began, lost: lost.unwrap_or_default(), differ: agreed.is_none().then_some(differ) }
 }
 
 fn difference(views: &[View], nodes: usize) -> Option<String> {
@@ -157,10 +147,7 @@ fn difference(views: &[View], nodes: usize) -> Option<String> {
         (&other.revision, &other.applied, &other.state) != (&first.revision, &first.applied, &first.state)
     })?;
     let lines = first.state.lines().zip(other.state.lines());
-    let lines: Vec<String> = lines
-        .filter(|(one, two)| one != two)
-        .map(|(one, two)| format!("{one} / {two}"))
-        .collect();
+    let lines: Vec<String> = lines.filter(|(one, two)| one != two).map(|(one, two)| format!("{one} / {two}")).collect();
     Some(format!(
         "revision {} / {}, applied {} / {}; {}",
         first.revision,

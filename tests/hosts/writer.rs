@@ -108,12 +108,7 @@ impl Writer {
 
     fn note(&self, number: u32, to: SocketAddr, outcome: Outcome) {
         let mut writes = self.book.0.lock().unwrap();
-        writes.push(Write {
-            number,
-            at: ms(),
-            to,
-            outcome,
-        });
+        writes.push(Write { number, at: ms(), to, outcome });
     }
 }
 

@@ -31,9 +31,7 @@ const NAME: &str = "carts";
 /// The servers that a test runs with: Debian's, and in a long run the newest of both projects.
 fn programs() -> Vec<PathBuf> {
     let others = ["8", "valkey-9"].into_iter().filter(|_| is_long_run());
-    std::iter::once("redis-server".into())
-        .chain(others.filter_map(release))
-        .collect()
+    std::iter::once("redis-server".into()).chain(others.filter_map(release)).collect()
 }
 
 /// Those of them that move slots atomically.
@@ -53,9 +51,7 @@ fn with_each_release(test: impl Fn(&Lab, &PathBuf)) {
 /// The exit code and the output of a command line.
 fn run(node: &Node, words: &[&str]) -> (i32, String) {
     let mut command = cfgserver();
-    command
-        .args(words)
-        .args(["--node", &format!("127.0.0.1:{}", node.port)]);
+    command.args(words).args(["--node", &format!("127.0.0.1:{}", node.port)]);
     shown(&command.output().unwrap())
 }
 
@@ -63,10 +59,7 @@ fn run(node: &Node, words: &[&str]) -> (i32, String) {
 #[track_caller]
 fn expect(node: &Node, words: &[&str], code: i32, text: &str) -> String {
     let (ended, output) = run(node, words);
-    assert!(
-        ended == code && output.contains(text),
-        "{words:?}: expected {code} and {text:?}, got {ended}:\n{output}"
-    );
+    assert!(ended == code && output.contains(text), "{words:?}: expected {code} and {text:?}, got {ended}:\n{output}");
     output
 }
 
@@ -79,9 +72,7 @@ fn plan(lab: &Lab, node: &Node, text: &str) -> (i32, String) {
 
 fn status(node: &Node) -> Json {
     let reply = node.try_call(&["CFG", "STATUS", NAME]);
-    reply
-        .and_then(|reply| serde_json::from_str(reply.text()).ok())
-        .unwrap_or_default()
+    reply.and_then(|reply| serde_json::from_str(reply.text()).ok()).unwrap_or_default()
 }
 
 /// Waits until the status has something, and shows it if that does not come.

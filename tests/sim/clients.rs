@@ -94,30 +94,18 @@ struct Writing {
 }
 
 fn session(core: &Core, id: u64) -> Session {
-    Session::new(
-        ListenerMode::Default,
-        id,
-        "127.0.0.1:50000".into(),
-        "10.9.9.1:26379".into(),
-        Instant(core.now),
-    )
+    Session::new(ListenerMode::Default, id, "127.0.0.1:50000".into(), "10.9.9.1:26379".into(), Instant(core.now))
 }
 
 fn words(text: &str) -> Request {
-    Request(
-        text.split(' ')
-            .map(|word| Bytes::copy_from_slice(word.as_bytes()))
-            .collect(),
-    )
+    Request(text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }
 
 /// Subscribers.
 impl Simulation {
     pub(crate) fn clients_begin(&mut self) {
         for group in self.core.log.state().groups() {
-            self.clients
-                .histories
-                .starts_with(group.name.as_str(), Group::known(group));
+            self.clients.histories.starts_with(group.name.as_str(), Group::known(group));
         }
         for number in 0..self.core.settings.subscribers as usize {
             let kind = *self.core.chance.pick(&[Kind::Library, Kind::Proxy, Kind::Modern]);
@@ -133,23 +121,12 @@ impl Simulation {
                 kind,
             });
             let ms = self.core.chance.within(100, 2_000);
-            self.core.after(
-                ms,
-                Event::ClientTurn {
-                    client: number,
-                    connection: 0,
-                },
-            );
+            self.core.after(ms, Event::ClientTurn { client: number, connection: 0 });
         }
         self.proxies_begin();
         for id in [1_000, 1_001] {
             let session = session(&self.core, id);
-            self.clients.operators.push(Operator {
-                session,
-                busy: false,
-                script: VecDeque::new(),
-                tries: 0,
-            });
+            self.clients.operators.push(Operator { session, busy: false, script: VecDeque::new(), tries: 0 });
         }
         self.planned_work_begins();
         self.pool_begins();
@@ -182,13 +159,7 @@ impl Simulation {
                     client.planned = true;
                     let ms = self.core.chance.within(0, 3);
                     let connection = client.connection;
-                    self.core.after(
-                        ms,
-                        Event::ClientTurn {
-                            client: number,
-                            connection,
-                        },
-                    );
+                    self.core.after(ms, Event::ClientTurn { client: number, connection });
                 }
             }
             for number in 0..self.clients.proxies.len() {
@@ -216,13 +187,7 @@ impl Simulation {
                 client.connection += 1;
                 let connection = client.connection;
                 let ms = self.core.chance.within(10, 500);
-                self.core.after(
-                    ms,
-                    Event::ClientTurn {
-                        client: number,
-                        connection,
-                    },
-                );
+                self.core.after(ms, Event::ClientTurn { client: number, connection });
             }
         }
     }
@@ -239,13 +204,7 @@ impl Simulation {
         if node.paused_until > self.core.now {
             let at = node.paused_until;
             self.clients.subscribers[number].planned = true;
-            self.core.push(
-                at,
-                Event::ClientTurn {
-                    client: number,
-                    connection,
-                },
-            );
+            self.core.push(at, Event::ClientTurn { client: number, connection });
             return;
         }
         self.client_delivers(number, id);
@@ -264,34 +223,17 @@ impl Simulation {
         if !client.planned {
             client.planned = true;
             let ms = self.core.chance.within(200, 2_000);
-            self.core.after(
-                ms,
-                Event::ClientTurn {
-                    client: number,
-                    connection,
-                },
-            );
+            self.core.after(ms, Event::ClientTurn { client: number, connection });
         }
     }
 
     fn client_connects(&mut self, number: usize) {
-        let up: Vec<NodeId> = self
-            .nodes
-            .iter()
-            .filter(|node| node.running)
-            .map(|node| node.id)
-            .collect();
+        let up: Vec<NodeId> = self.nodes.iter().filter(|node| node.running).map(|node| node.id).collect();
         let client = &mut self.clients.subscribers[number];
         client.connection += 1;
         client.planned = true;
         let connection = client.connection;
-        self.core.after(
-            50,
-            Event::ClientTurn {
-                client: number,
-                connection,
-            },
-        );
+        self.core.after(50, Event::ClientTurn { client: number, connection });
         if up.is_empty() {
             return;
         }
@@ -351,9 +293,7 @@ impl Simulation {
         }
         let state = &self.nodes[id as usize - 1].state;
         let moved = |(name, told): (&GroupName, &Address)| {
-            state
-                .group_named(name.as_str())
-                .is_some_and(|group| group.primary != *told)
+            state.group_named(name.as_str()).is_some_and(|group| group.primary != *told)
         };
         if client.told.iter().any(moved) {
             self.core.coverage.mark("client: a group moved between two lookups");
@@ -372,11 +312,7 @@ impl Simulation {
         let mut replies = Vec::new();
         let client = &mut self.clients.subscribers[number];
         with_view(&self.core, &self.nodes[id as usize - 1], |view| {
-            while client
-                .queue
-                .front()
-                .is_some_and(|event| event.revision.is_none_or(|at| at <= revision))
-            {
+            while client.queue.front().is_some_and(|event| event.revision.is_none_or(|at| at <= revision)) {
                 let Some(event) = client.queue.pop_front() else { break };
                 replies.extend(client.session.deliver(&event, view));
             }
@@ -390,9 +326,8 @@ impl Simulation {
         self.client_delivers(number, id);
         let request = words(text);
         let client = &mut self.clients.subscribers[number];
-        let effect = with_view(&self.core, &self.nodes[id as usize - 1], |view| {
-            dispatch(&mut client.session, view, &request)
-        });
+        let effect =
+            with_view(&self.core, &self.nodes[id as usize - 1], |view| dispatch(&mut client.session, view, &request));
         if let Effect::Reply(reply) = effect {
             let asked = text.strip_prefix("SENTINEL get-master-addr-by-name ");
             self.client_hears(number, &reply, asked);
@@ -431,12 +366,7 @@ impl Simulation {
     /// One group of SENTINEL MASTERS.
     fn client_listed(&mut self, number: usize, part: &Reply) {
         let Reply::Record(record) = part else { return };
-        let field = |name: &str| {
-            record
-                .fields()
-                .find(|(key, _)| *key == name.as_bytes())
-                .map(|(_, value)| value)
-        };
+        let field = |name: &str| record.fields().find(|(key, _)| *key == name.as_bytes()).map(|(_, value)| value);
         if let (Some(name), Some(ip), Some(port)) = (field("name"), field("ip"), field("port")) {
             let name = String::from_utf8_lossy(name).into_owned();
             self.client_told(number, &name, None, ip, port, true);
@@ -473,23 +403,11 @@ impl Simulation {
 
         client.told.insert(group.clone(), to);
         let (connection, subscribed) = (client.connection, client.subscribed);
-        self.core.coverage.mark(if from.is_some() {
-            "client: told of a switch"
-        } else {
-            "client: told an address"
-        });
+        self.core.coverage.mark(if from.is_some() { "client: told of a switch" } else { "client: told an address" });
         if self.core.story.is_kept() {
             let text = self.core.named(&format!("is told {group}: {from:?} -> {to}"));
             self.core.tell(&format!("client {number}"), || text);
         }
-        self.core.fact(Fact::Told {
-            client: number,
-            connection,
-            group,
-            from,
-            to,
-            subscribed,
-            listed,
-        });
+        self.core.fact(Fact::Told { client: number, connection, group, from, to, subscribed, listed });
     }
 }

@@ -16,11 +16,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: 240,
     goals,
     rare_goals: &[],
-    shares: &[Share {
-        part: PRIMARY_RESTARTS_INSIDE,
-        whole: Mode::Inside.name(),
-        one_in: 3,
-    }],
+    shares: &[Share { part: PRIMARY_RESTARTS_INSIDE, whole: Mode::Inside.name(), one_in: 3 }],
     long_sweep: 60_000,
     run: |seed, story| groups::run(Simulation::draw(seed, Settings::draw_for_confirmed_writes, story)),
     histories: &[],
@@ -43,10 +39,7 @@ fn goals() -> Vec<&'static str> {
     ];
     let faults = CONFIRMED_WRITES_KINDS.iter().map(|(_, name)| *name);
     let mut goals = Vec::from_iter(
-        faults
-            .chain(situations)
-            .chain(RECOVERIES)
-            .chain(Invariants::about_confirmed_writes(Mode::Inside).names()),
+        faults.chain(situations).chain(RECOVERIES).chain(Invariants::about_confirmed_writes(Mode::Inside).names()),
     );
     goals.sort_unstable();
     goals.dedup();

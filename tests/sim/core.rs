@@ -149,10 +149,7 @@ impl Core {
 
     /// The connection is there, and nothing on it was lost.
     pub(crate) fn is_live(&self, server: Index, conn: u64) -> bool {
-        self.fleet.servers[server]
-            .conns
-            .get(&conn)
-            .is_some_and(|conn| !conn.dead)
+        self.fleet.servers[server].conns.get(&conn).is_some_and(|conn| !conn.dead)
     }
 
     pub(crate) fn server_at(&self, address: Address) -> Option<Index> {
@@ -163,11 +160,7 @@ impl Core {
     pub(crate) fn facts_of(&mut self, server: Index) -> Arc<InstanceInfo> {
         let facts = self.fleet.facts(server, self.now);
         if self.settings.check_plans {
-            assert_eq!(
-                *facts,
-                self.fleet.read(server, self.now),
-                "what is parsed anew is the same"
-            );
+            assert_eq!(*facts, self.fleet.read(server, self.now), "what is parsed anew is the same");
         }
         facts
     }
@@ -192,13 +185,7 @@ impl Core {
     fn connect(&mut self, server: Index, owner: Owner) -> u64 {
         self.fleet.next_conn += 1;
         let id = self.fleet.next_conn;
-        let conn = crate::redis::Conn {
-            owner,
-            name: None,
-            dead: false,
-            on_the_way: 0,
-            is_left: false,
-        };
+        let conn = crate::redis::Conn { owner, name: None, dead: false, on_the_way: 0, is_left: false };
         self.fleet.servers[server].conns.insert(id, conn);
         id
     }
@@ -240,15 +227,7 @@ impl Core {
         for (server, conn, owner) in std::mem::take(&mut self.fleet.ended) {
             if self.comes_from(owner.node, server) {
                 let ms = self.delay();
-                self.after(
-                    ms,
-                    Event::ConnEnded {
-                        node: owner.node,
-                        life: owner.life,
-                        server,
-                        conn,
-                    },
-                );
+                self.after(ms, Event::ConnEnded { node: owner.node, life: owner.life, server, conn });
             }
         }
         for mark in std::mem::take(&mut self.fleet.marks) {

@@ -283,10 +283,7 @@ impl Event {
             | Self::Proposed { node, .. }
             | Self::ProposalLimit { node, .. }
             | Self::ProxiesDue { node, .. }
-            | Self::TaskGoesOn {
-                task: TaskId { node, .. },
-                ..
-            }
+            | Self::TaskGoesOn { task: TaskId { node, .. }, .. }
             | Self::WriteAt { node, .. } => Some(*node),
             Self::Report { to, .. }
             | Self::ProxiesSeen { to, .. }
@@ -314,10 +311,7 @@ impl Event {
             | Self::Proposed { life, .. }
             | Self::ProposalLimit { life, .. }
             | Self::ProxiesDue { life, .. }
-            | Self::TaskGoesOn {
-                task: TaskId { life, .. },
-                ..
-            }
+            | Self::TaskGoesOn { task: TaskId { life, .. }, .. }
             | Self::WriteAt { life, .. } => Some(*life),
             _ => None,
         }

@@ -267,9 +267,7 @@ pub(crate) const FALSE_ALARM_KINDS: &[FaultKind] = &[(Fault::PrimaryHang, "fault
 
 /// What should be reached besides.
 pub(crate) fn moments() -> impl Iterator<Item = &'static str> {
-    traps::names()
-        .chain(regions::names())
-        .chain(crate::keepers::MOMENTS.iter().copied())
+    traps::names().chain(regions::names()).chain(crate::keepers::MOMENTS.iter().copied())
 }
 
 impl Simulation {
@@ -314,11 +312,7 @@ impl Simulation {
             Fault::OneWay => self.one_way(any_node),
             Fault::Bridge => self.bridge(any_node),
             Fault::NodeFromServers => {
-                let node = if self.core.chance.permille(500) {
-                    leader
-                } else {
-                    any_node
-                };
+                let node = if self.core.chance.permille(500) { leader } else { any_node };
                 match primary.filter(|_| self.core.chance.permille(500)) {
                     Some(primary) => self.fade(node, group, primary),
                     None => self.cut_node_from_servers(node),
@@ -419,11 +413,7 @@ impl Simulation {
     fn member_of(&mut self, group: usize) -> Index {
         let own: Vec<Index> = (0..self.core.fleet.servers.len())
             .filter(|who| {
-                self.core.fleet.servers[*who]
-                    .first_address
-                    .ip
-                    .to_string()
-                    .starts_with(&format!("10.0.{group}."))
+                self.core.fleet.servers[*who].first_address.ip.to_string().starts_with(&format!("10.0.{group}."))
             })
             .collect();
         *self.core.chance.pick(&own)

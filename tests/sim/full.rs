@@ -55,36 +55,22 @@ fn goals() -> Vec<&'static str> {
 }
 
 fn run(seed: u64, story: record::Story) -> Run {
-    let story = if story.is_kept() {
-        Story::kept()
-    } else {
-        Story::default()
-    };
+    let story = if story.is_kept() { Story::kept() } else { Story::default() };
     let log = tracing_subscriber::registry().with(story.clone());
     tracing::subscriber::with_default(log, || {
         let mut world = None;
         let result = panics::catch(|| world.insert(SimulatedCluster::new(seed, story.clone())).run());
         let (coverage, fingerprint) = world.map_or_else(Default::default, |mut world| {
-            (
-                std::mem::take(&mut world.coverage),
-                vec![world.decisions.0, world.now(), world.ledger.digest()],
-            )
+            (std::mem::take(&mut world.coverage), vec![world.decisions.0, world.now(), world.ledger.digest()])
         });
-        Run {
-            result,
-            coverage,
-            fingerprint,
-            story: story.into_lines(),
-        }
+        Run { result, coverage, fingerprint, story: story.into_lines() }
     })
 }
 
 /// Tests of the simulated network, instances and clients themselves.
 pub(crate) fn model_tests() -> impl Iterator<Item = (&'static str, fn())> {
-    let clients: (&str, fn()) = (
-        "all clients learn that a dead primary was replaced",
-        clients::check::a_dead_primary_is_replaced,
-    );
+    let clients: (&str, fn()) =
+        ("all clients learn that a dead primary was replaced", clients::check::a_dead_primary_is_replaced);
     let others = check::CHECKS.iter().chain(instances::check::CHECKS);
     others.copied().chain([clients])
 }

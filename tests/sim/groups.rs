@@ -58,12 +58,7 @@ pub(crate) fn play(mut world: Simulation, script: fn(&mut Simulation) -> Result<
     Run {
         result,
         coverage: world.take_coverage(),
-        fingerprint: vec![
-            world.core.decisions.0,
-            world.core.chance.next(),
-            world.events,
-            world.core.now,
-        ],
+        fingerprint: vec![world.core.decisions.0, world.core.chance.next(), world.events, world.core.now],
         story: std::mem::take(&mut world.core.story).into_lines(),
     }
 }

@@ -189,16 +189,14 @@ impl Invariants {
 
     pub(crate) fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         for rule in &mut self.rules {
-            rule.check(scene, fact)
-                .map_err(|why| format!("{}: {why}", rule.name()))?;
+            rule.check(scene, fact).map_err(|why| format!("{}: {why}", rule.name()))?;
         }
         Ok(())
     }
 
     pub(crate) fn at_the_end(&mut self, scene: &dyn Scene) -> Result<(), String> {
         for rule in &mut self.rules {
-            rule.at_the_end(scene)
-                .map_err(|why| format!("{}: {why}", rule.name()))?;
+            rule.at_the_end(scene).map_err(|why| format!("{}: {why}", rule.name()))?;
         }
         Ok(())
     }

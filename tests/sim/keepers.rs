@@ -47,17 +47,11 @@ impl Simulation {
         for group in 0..self.core.settings.groups.len() {
             for number in 1..=KEEPERS {
                 let letter = char::from(b'A' + group as u8);
-                let who = self
-                    .core
-                    .fleet
-                    .add_keeper(format!("K{letter}{number}"), address(group, number));
+                let who = self.core.fleet.add_keeper(format!("K{letter}{number}"), address(group, number));
                 self.core.after(u64::from(number), Event::KeeperTurn { who, group });
             }
         }
-        let (from, until) = (
-            self.core.settings.calm_ms,
-            self.core.settings.calm_ms + self.core.settings.chaos_ms,
-        );
+        let (from, until) = (self.core.settings.calm_ms, self.core.settings.calm_ms + self.core.settings.chaos_ms);
         for _ in 0..self.core.settings.groups.len() {
             let at = START + self.core.chance.within(from, until);
             self.core.push(at, Event::Fault(Fault::Keeper));

@@ -180,16 +180,11 @@ impl Core {
         if let Some(members) = pending.members.take() {
             self.log.members = members;
             let members = self.log.members.keys();
-            self.net
-                .waiting
-                .retain(|id| !members.clone().any(|member| member == id));
+            self.net.waiting.retain(|id| !members.clone().any(|member| member == id));
         }
         let before = self.log.state();
         let mut state = before.as_ref().clone();
-        let applied = pending
-            .entry
-            .as_ref()
-            .map(|entry| cfgserver_state::apply(&mut state, entry));
+        let applied = pending.entry.as_ref().map(|entry| cfgserver_state::apply(&mut state, entry));
         let after = Arc::new(state);
         let index = self.log.entries.len();
         let (outcome, events) = match applied {
@@ -355,11 +350,7 @@ impl Core {
             pending.ready_at = self.now;
         }
         if let Some(old) = self.log.leader.filter(|old| *old != winner) {
-            self.log
-                .lease_until
-                .entry(old)
-                .and_modify(|until| *until = (*until).min(self.now))
-                .or_insert(0);
+            self.log.lease_until.entry(old).and_modify(|until| *until = (*until).min(self.now)).or_insert(0);
         }
         self.log.lease_until.remove(&winner);
         self.log.term += 1;
@@ -380,15 +371,7 @@ impl Core {
             ready_at: 0,
         });
         let life = self.log.lives(winner);
-        self.after(
-            0,
-            Event::LearnLeader {
-                node: winner,
-                life,
-                term,
-                leader: winner,
-            },
-        );
+        self.after(0, Event::LearnLeader { node: winner, life, term, leader: winner });
         self.spread_leadership();
         // It may have lost its majority in this very moment.
         self.topology_changed();
@@ -402,15 +385,7 @@ impl Core {
         for node in 1..=self.net.nodes {
             if node != leader && self.log.is_member(node) && self.net.in_contact(leader, node) {
                 let (life, ms) = (self.log.lives(node), self.delay());
-                self.after(
-                    ms,
-                    Event::LearnLeader {
-                        node,
-                        life,
-                        term,
-                        leader,
-                    },
-                );
+                self.after(ms, Event::LearnLeader { node, life, term, leader });
             }
         }
     }

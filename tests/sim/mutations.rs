@@ -171,9 +171,7 @@ pub(crate) struct Options {
 }
 
 fn parse_mutation(name: &str) -> Result<Mutation, &'static str> {
-    let found = Mutation::ALL
-        .into_iter()
-        .find(|mutation| name == format!("{mutation:?}"));
+    let found = Mutation::ALL.into_iter().find(|mutation| name == format!("{mutation:?}"));
     found.ok_or("src/model/src/defects.rs lists the names")
 }
 
@@ -194,22 +192,15 @@ impl Options {
 /// Looks for the mutations one after another, and prints a table.
 pub(crate) fn run(options: &Options, simulators: &[&Simulator]) -> ExitCode {
     let (mut all, mut found) = (0, 0);
-    println!(
-        "{:20} {:14} {:>6} {:>6}  the rule that caught it",
-        "mutation", "simulator", "seed", "of"
-    );
+    println!("{:20} {:14} {:>6} {:>6}  the rule that caught it", "mutation", "simulator", "seed", "of");
     for mutation in Mutation::ALL {
-        let looked_for = simulators
-            .iter()
-            .filter_map(|one| Some((one, options.seeds_max(Kind::of(one), mutation)?)));
+        let looked_for = simulators.iter().filter_map(|one| Some((one, options.seeds_max(Kind::of(one), mutation)?)));
         let caught: Vec<bool> = looked_for.map(|(one, limit)| row(one, mutation, limit)).collect();
         all += u64::from(!caught.is_empty());
         found += u64::from(!caught.is_empty() && caught.iter().all(|caught| *caught));
     }
     if let Some(mutation) = options.mutation {
-        simulators
-            .iter()
-            .for_each(|simulator| compare_digests(simulator, mutation));
+        simulators.iter().for_each(|simulator| compare_digests(simulator, mutation));
     }
     println!("{found} of {all} mutations found");
     ExitCode::from(u8::from(found < all || all == 0))
@@ -225,11 +216,7 @@ fn compare_digests(simulator: &Simulator, mutation: Mutation) {
         });
         mutated.result.is_ok() && mutated.fingerprint.first() != plain.fingerprint.first()
     };
-    println!(
-        "{}: {} of {SEEDS} seeds pass with another digest",
-        simulator.name,
-        (1..=SEEDS).filter(differs).count()
-    );
+    println!("{}: {} of {SEEDS} seeds pass with another digest", simulator.name, (1..=SEEDS).filter(differs).count());
 }
 
 fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {

@@ -63,8 +63,7 @@ impl Net {
             let heard = (1..=self.nodes).filter(|to| self.goes(from, *to) && self.goes(*to, from));
             // A new process has no earlier connections.
             if heard.count() as u64 * 2 > self.nodes || self.down.contains(&from) {
-                self.isolations
-                    .extend(self.last_isolation(from, now).map(|last| (from, last)));
+                self.isolations.extend(self.last_isolation(from, now).map(|last| (from, last)));
                 self.isolated_since.remove(&from);
             } else {
                 self.isolated_since.entry(from).or_insert(now);
@@ -75,10 +74,9 @@ impl Net {
     /// Returns the present or last period in which a node reached no majority, for long enough to notice.
     pub(crate) fn last_isolation(&self, node: NodeId, now: u64) -> Option<Isolation> {
         match self.isolated_since.get(&node) {
-            Some(since) if now - since > MajorityContact::PEER_DOWN_MS => Some(Isolation {
-                from: Instant(*since),
-                until: Instant(now),
-            }),
+            Some(since) if now - since > MajorityContact::PEER_DOWN_MS => {
+                Some(Isolation { from: Instant(*since), until: Instant(now) })
+            }
             _ => self.isolations.get(&node).copied(),
         }
     }

@@ -141,11 +141,7 @@ impl Node {
             saved_proxies: (Vec::new(), 0),
             sends_proxies: false,
             proxies_asked_at: 0,
-            status: NodeStatus {
-                id,
-                my_id: my_id(id),
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { id, my_id: my_id(id), ..NodeStatus::default() },
             judged_down: BTreeMap::new(),
             published: Vec::new(),
         }
@@ -188,9 +184,7 @@ impl Node {
         core.net.down.insert(self.id);
         for server in &mut core.fleet.servers {
             let (id, life) = (self.id, self.life);
-            server
-                .conns
-                .retain(|_, conn| (conn.owner.node, conn.owner.life) != (id, life));
+            server.conns.retain(|_, conn| (conn.owner.node, conn.owner.life) != (id, life));
         }
         self.leader = None;
         core.node_gone(self.id);
@@ -203,10 +197,7 @@ impl Node {
 
     /// Both clocks that show a date.
     pub(crate) fn times(&self, core: &Core) -> ClockReading {
-        ClockReading {
-            wall: self.wall(core),
-            log: self.time(core),
-        }
+        ClockReading { wall: self.wall(core), log: self.time(core) }
     }
 
     /// The cluster's time.
@@ -218,11 +209,7 @@ impl Node {
     pub(crate) fn propose(&mut self, core: &mut Core, command: cfgserver_state::Command, waiter: Waiter) {
         let proposal = core.serial();
         self.waiting.insert(proposal, waiter);
-        let origin = Origin {
-            node: self.id,
-            life: self.life,
-            proposal,
-        };
+        let origin = Origin { node: self.id, life: self.life, proposal };
         let at = self.time(core);
         if defects::is_on(Mutation::EventBeforeCommit) {
             let mut state = self.state.as_ref().clone();
@@ -295,14 +282,7 @@ impl Node {
         if !newer {
             return;
         }
-        self.set_view(
-            core,
-            Leadership {
-                leader: Some(leader),
-                term,
-                is_leader: false,
-            },
-        );
+        self.set_view(core, Leadership { leader: Some(leader), term, is_leader: false });
         self.note_leadership(core);
     }
 
@@ -310,16 +290,9 @@ impl Node {
     pub(crate) fn note_leadership(&mut self, core: &mut Core) {
         let elected = core.log.leader == Some(self.id) && core.log.term == self.view.term && core.log.led;
         let knows = self.feed.ready()
-            && core
-                .log
-                .entries
-                .get(self.applied.wrapping_sub(1))
-                .is_some_and(|last| last.term == self.view.term);
+            && core.log.entries.get(self.applied.wrapping_sub(1)).is_some_and(|last| last.term == self.view.term);
         if elected && knows && !self.view.is_leader {
-            let view = Leadership {
-                is_leader: true,
-                ..self.view
-            };
+            let view = Leadership { is_leader: true, ..self.view };
             self.set_view(core, view);
         }
     }
@@ -330,9 +303,7 @@ impl Node {
         self.status.leader = view.leader;
         self.status.term = view.term;
         if led && !view.is_leader {
-            core.tell_node(self.id, || {
-                format!("leads no more; {:?} does in term {}", view.leader, view.term)
-            });
+            core.tell_node(self.id, || format!("leads no more; {:?} does in term {}", view.leader, view.term));
             self.leader_leaves(core);
         }
         if view.is_leader {

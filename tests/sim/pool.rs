@@ -143,19 +143,12 @@ impl Simulation {
         if is_old && known.stuck_until <= now {
             let groups = pool.config.servers.iter().map(|server| &server.group);
             let address = |name: &GroupName| Some((name.clone(), state.group_named(name.as_str())?.primary));
-            known.runs = Some(Runs {
-                pool: pool.clone(),
-                addresses: groups.filter_map(address).collect(),
-            });
+            known.runs = Some(Runs { pool: pool.clone(), addresses: groups.filter_map(address).collect() });
             known.starts_at = now + self.core.chance.within(RESTART_MS.0, RESTART_MS.1);
-            self.core.tell(&format!("proxy {proxy}"), || {
-                format!("restarts with version {} from node {node}", pool.version)
-            });
+            self.core
+                .tell(&format!("proxy {proxy}"), || format!("restarts with version {} from node {node}", pool.version));
         }
-        let versions = known
-            .runs
-            .iter()
-            .map(|runs| (runs.pool.name.clone(), runs.pool.version));
+        let versions = known.runs.iter().map(|runs| (runs.pool.name.clone(), runs.pool.version));
         let report = ProxyReport {
             refused: false,
             source: None,

@@ -39,10 +39,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn new(now: u64) -> Self {
-        let empty = List {
-            first: NONE,
-            last: NONE,
-        };
+        let empty = List { first: NONE, last: NONE };
         Self {
             now,
             slots: Vec::with_capacity(256),
@@ -83,10 +80,7 @@ impl Queue {
     }
 
     fn put(&mut self, at: u64, event: Event) {
-        let slot = Slot {
-            event: Some(event),
-            next: NONE,
-        };
+        let slot = Slot { event: Some(event), next: NONE };
         let index = if self.free == NONE {
             self.slots.push(slot);
             (self.slots.len() - 1) as u32

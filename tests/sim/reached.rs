@@ -202,10 +202,7 @@ fn step_name(step: ReconfStep) -> &'static str {
 }
 
 fn turns_off(setting: &Setting) -> bool {
-    matches!(
-        setting,
-        Setting::Automatic(AutoFailover::Off | AutoFailover::OffUntil(_))
-    )
+    matches!(setting, Setting::Automatic(AutoFailover::Off | AutoFailover::OffUntil(_)))
 }
 
 fn command_name(command: &Command) -> &'static str {
@@ -234,9 +231,7 @@ fn command_name(command: &Command) -> &'static str {
         Command::Set { .. } => "commit: set",
         Command::Share { .. } => "commit: share",
         Command::Reset { .. } => "commit: reset",
-        Command::Planned {
-            change: PlannedWorkChange::Members { change, .. },
-        } => match change {
+        Command::Planned { change: PlannedWorkChange::Members { change, .. } } => match change {
             MembersChange::Joined { .. } => "members: joined",
             MembersChange::Left { .. } => "members: left",
             MembersChange::Restarted { .. } => "members: restarted",

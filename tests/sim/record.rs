@@ -43,9 +43,7 @@ pub(crate) struct Story {
 
 impl Story {
     pub(crate) fn kept() -> Self {
-        Self {
-            lines: Some(Vec::new()),
-        }
+        Self { lines: Some(Vec::new()) }
     }
 
     pub(crate) fn is_kept(&self) -> bool {

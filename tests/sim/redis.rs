@@ -31,10 +31,7 @@ pub(crate) use workload::{Keys, Workload};
 pub(crate) type Index = usize;
 
 /// An instance that has left its group follows this.
-pub(crate) const NOWHERE: Address = Address {
-    ip: std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST),
-    port: 0,
-};
+pub(crate) const NOWHERE: Address = Address { ip: std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), port: 0 };
 
 /// Whether an instance that is to follow this address copies nobody.
 pub(crate) fn is_nowhere(primary: Address) -> bool {
@@ -42,10 +39,7 @@ pub(crate) fn is_nowhere(primary: Address) -> bool {
 }
 
 /// An old primary follows this until its successor is promoted.
-pub(crate) const STEPPED_DOWN: Address = Address {
-    ip: std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED),
-    port: 0,
-};
+pub(crate) const STEPPED_DOWN: Address = Address { ip: std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), port: 0 };
 
 /// What SLAVEOF names, or the error. Nothing listens at port 0.
 pub(crate) fn named_primary(host: &str, port: &str) -> Result<Address, &'static str> {

@@ -168,11 +168,7 @@ impl Settings {
         let groups = *chance.pick(&[1, 1, 1, 1, 1, 2, 2, 3]);
         let rough = chance.permille(400);
         let weather = |chance: &mut Chance, share: u64, high: u64| {
-            if rough && chance.permille(share) {
-                chance.within(1, high)
-            } else {
-                0
-            }
+            if rough && chance.permille(share) { chance.within(1, high) } else { 0 }
         };
         let groups: Vec<_> = (0..groups).map(|_| GroupSettings::draw(chance, nodes)).collect();
         let slowest_ms = groups.iter().map(|group| group.down_after_ms).max().unwrap_or_default();

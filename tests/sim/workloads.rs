@@ -15,11 +15,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     seeds: 450,
     goals,
     rare_goals: &[],
-    shares: &[Share {
-        part: PRIMARY_RESTARTS_INSIDE,
-        whole: Mode::Inside.name(),
-        one_in: 3,
-    }],
+    shares: &[Share { part: PRIMARY_RESTARTS_INSIDE, whole: Mode::Inside.name(), one_in: 3 }],
     long_sweep: 60_000,
     run: |seed, story| groups::run(Simulation::draw(seed, Settings::draw_for_workloads, story)),
     histories: HISTORIES,
@@ -43,10 +39,7 @@ fn goals() -> Vec<&'static str> {
         "the budget of restarts is renewed",
     ];
     let faults = WORKLOAD_KINDS.iter().map(|(_, name)| *name);
-    let mut goals: Vec<&str> = faults
-        .chain(situations)
-        .chain(Invariants::about_data().names())
-        .collect();
+    let mut goals: Vec<&str> = faults.chain(situations).chain(Invariants::about_data().names()).collect();
     goals.sort_unstable();
     goals.dedup();
     goals

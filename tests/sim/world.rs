@@ -120,11 +120,7 @@ impl Simulation {
             if self.core.settings.workloads.is_none() {
                 self.write_history(&facts);
             }
-            let stage = Stage {
-                core: &self.core,
-                nodes: &self.nodes,
-                clients: &self.clients,
-            };
+            let stage = Stage { core: &self.core, nodes: &self.nodes, clients: &self.clients };
             for fact in &facts {
                 self.invariants.check(&stage, fact)?;
             }
@@ -149,11 +145,7 @@ impl Simulation {
             Event::TryCommit { term } => self.core.try_commit(term),
             Event::Election { number } => self.core.election(number),
             Event::ClientTurn { client, connection } => self.client_turn(client, connection),
-            Event::Proxy {
-                proxy,
-                connection,
-                step,
-            } => self.proxy_step(proxy, connection, *step),
+            Event::Proxy { proxy, connection, step } => self.proxy_step(proxy, connection, *step),
             Event::OperatorTurn { operator } => self.operator_turn(operator),
             Event::AgentTurn { proxy } => self.agent_turn(proxy),
             Event::ParentAsks(parent) => self.parent_asks(parent),
@@ -203,35 +195,15 @@ impl Simulation {
         let (node, core) = (&mut self.nodes[id as usize - 1], &mut self.core);
         match event {
             Event::ConnEnded { server, conn, .. } => node.conn_ended(core, server, conn),
-            Event::ProbeWake {
-                group, address, serial, ..
-            } => node.probe_wake(core, group, address, serial),
-            Event::ProbeConnected {
-                group,
-                address,
-                attempt,
-                reached,
-                ..
-            } => {
+            Event::ProbeWake { group, address, serial, .. } => node.probe_wake(core, group, address, serial),
+            Event::ProbeConnected { group, address, attempt, reached, .. } => {
                 node.probe_connected(core, group, address, attempt, reached);
             }
-            Event::ProbeAnswered {
-                group,
-                address,
-                attempt,
-                answer,
-                ..
-            } => {
+            Event::ProbeAnswered { group, address, attempt, answer, .. } => {
                 node.probe_answered(core, group, address, attempt, answer);
             }
             Event::VoterDue { .. } => node.voter_due(core),
-            Event::Report {
-                from,
-                life,
-                serial,
-                report,
-                ..
-            } => node.report(core, from, life, serial, &report),
+            Event::Report { from, life, serial, report, .. } => node.report(core, from, life, serial, &report),
             Event::Acked { serial, ack, .. } => node.voter_acked(core, serial, ack),
             Event::LeaderWake { term, .. } => node.leader_turn(core, term),
             Event::ProxiesDue { .. } => node.proxies_due(core),
@@ -253,9 +225,7 @@ impl Simulation {
             Event::ProposalLimit { proposal, .. } => {
                 node.proposed(core, proposal, Err(cfgserver_protocol::WriteError::Unknown));
             }
-            Event::WriteAt {
-                request, from, write, ..
-            } => node.write_here(core, request, from, *write),
+            Event::WriteAt { request, from, write, .. } => node.write_here(core, request, from, *write),
             _ => {}
         }
     }

@@ -138,13 +138,7 @@ pub struct PaceConfig {
 
 impl Default for PaceConfig {
     fn default() -> Self {
-        Self {
-            debounce_ms: 30,
-            debounce_max_ms: 200,
-            restart_pause_ms: 1_000,
-            settle_ms: 5_000,
-            refresh_ms: 10_000,
-        }
+        Self { debounce_ms: 30, debounce_max_ms: 200, restart_pause_ms: 1_000, settle_ms: 5_000, refresh_ms: 10_000 }
     }
 }
 
@@ -176,8 +170,7 @@ impl Config {
         let table = spelling::normalise(table.into_inner())
             .map_err(|duplicate| refuse(Some(duplicate.bytes), &format!("{} is set twice", duplicate.key)))?;
         let file = ConfigFile::deserialize(toml::Deserializer::from(Spanned::new(bytes, table))).map_err(unreadable)?;
-        file.checked(path)
-            .map_err(|fault| anyhow!("{}: {fault}", path.display()))
+        file.checked(path).map_err(|fault| anyhow!("{}: {fault}", path.display()))
     }
 
     /// Whether the proxy is BDRP, which tracks primaries on its own and supports read replicas.
@@ -340,7 +333,7 @@ impl ProxySection {
             (None, Some(run)) => RestartMethod::Run(command("[proxy] run", run)?),
             (None, None) => {
                 return Err(
-                    "[proxy] needs restart (a service manager runs the proxy) or run (the agent runs it)".to_owned(),
+                    "[proxy] needs restart (a service manager runs the proxy) or run (the agent runs it)".to_owned()
                 );
             }
             (Some(_), Some(_)) => return Err("[proxy] takes either restart or run, not both".to_owned()),
@@ -352,7 +345,7 @@ impl ProxySection {
             (ProxyKind::Nutcracker | ProxyKind::Netease, _) => template.clone(),
             (ProxyKind::Bdrp, _) => {
                 return Err(
-                    "[proxy] output must be a different file from the template: BDRP rewrites its file".to_owned(),
+                    "[proxy] output must be a different file from the template: BDRP rewrites its file".to_owned()
                 );
             }
         };
@@ -372,9 +365,7 @@ impl ProxySection {
             (None, ProxyKind::Bdrp | ProxyKind::Netease) => Vec::new(),
         };
         if !check.is_empty() && !check.iter().any(|word| word.contains(FILE_PLACEHOLDER)) {
-            return Err(format!(
-                "[proxy] check must contain {FILE_PLACEHOLDER}, the path of the new file"
-            ));
+            return Err(format!("[proxy] check must contain {FILE_PLACEHOLDER}, the path of the new file"));
         }
         if self.names && self.kind != ProxyKind::Nutcracker {
             return Err("[proxy] names requires stock twemproxy: kind = \"nutcracker\"".to_owned());
@@ -382,9 +373,7 @@ impl ProxySection {
         if !self.names && self.hosts.is_some() {
             return Err("[proxy] hosts is the file for server names: it requires names = true".to_owned());
         }
-        let hosts = self
-            .hosts
-            .map_or_else(|| PathBuf::from(HOSTS_FILE), |hosts| base.join(hosts));
+        let hosts = self.hosts.map_or_else(|| PathBuf::from(HOSTS_FILE), |hosts| base.join(hosts));
         Ok(ProxyConfig {
             names: self.names.then_some(HostNamesConfig { hosts }),
             kind: self.kind,
@@ -436,9 +425,7 @@ impl PaceSection {
 fn command(key: &str, words: Vec<String>) -> Result<Vec<String>, String> {
     match words.first() {
         Some(program) if !program.is_empty() => Ok(words),
-        _ => Err(format!(
-            "{key} is empty: specify a program and its arguments, each as a separate string"
-        )),
+        _ => Err(format!("{key} is empty: specify a program and its arguments, each as a separate string")),
     }
 }
 

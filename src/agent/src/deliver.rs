@@ -221,10 +221,7 @@ impl Delivery {
     fn publish(&mut self, output: &ProxyOutput) {
         let report = output.report().filter(|_| self.status.started);
         let rests_until = self.pacer.cooldown_until(self.clock.now());
-        let report = report.map(|report| ProxyReport {
-            cooldown_until: rests_until,
-            ..report
-        });
+        let report = report.map(|report| ProxyReport { cooldown_until: rests_until, ..report });
         publish(&self.board.report, &report);
         if self.pacer.is_pending() || self.settling.is_holding() {
             self.status.pending_since.get_or_insert(self.clock.wall());

@@ -106,10 +106,7 @@ impl GroupTracker {
             avoided: BTreeMap::new(),
             has_read_pools: !config.pools.reads.is_empty(),
             needs_replicas: config.is_for_bdrp() || config.hook.is_some() || !config.pools.reads.is_empty(),
-            needs_nodes: config
-                .proxy
-                .as_ref()
-                .is_some_and(|proxy| proxy.kind == ProxyKind::Netease),
+            needs_nodes: config.proxy.as_ref().is_some_and(|proxy| proxy.kind == ProxyKind::Netease),
             refresh_ms: config.pace.refresh_ms,
             needed: board.needed.subscribe(),
             recorder: Recorder::new(saved, board.clone(), clock),
@@ -215,9 +212,5 @@ fn in_contact(info: &NodeInfo) -> bool {
 async fn connect(index: usize, node: &str, connector: &Connector) -> Result<CandidateNode, String> {
     let mut connection = connector.open(node, HANDSHAKE_TIMEOUT).await?;
     let info = connection.node_info(HANDSHAKE_TIMEOUT).await?;
-    Ok(CandidateNode {
-        index,
-        connection,
-        info,
-    })
+    Ok(CandidateNode { index, connection, info })
 }

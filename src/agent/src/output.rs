@@ -78,10 +78,7 @@ pub struct ProxyOutput {
 impl ProxyOutput {
     /// Reads the template. Writes no file and starts no process.
     pub async fn open(config: &Config, clock: Clock, tasks: Tasks) -> anyhow::Result<Self> {
-        let commands = command::CommandRunner {
-            folder: config.folder().to_owned(),
-            tasks: tasks.child(),
-        };
+        let commands = command::CommandRunner { folder: config.folder().to_owned(), tasks: tasks.child() };
         let status_changed = Arc::new(Notify::new());
         std::fs::create_dir_all(&config.state_dir).map_err(cannot("create the state-dir", &config.state_dir))?;
         let open = |proxy| proxy::ManagedProxy::open(config, proxy, clock, &commands, &status_changed);
@@ -208,9 +205,7 @@ impl ProxyOutput {
 
     /// Whether [`ProxyOutput::template_changed`] has something to report that must not wait for the next check.
     pub fn needs_check(&self) -> bool {
-        self.proxy
-            .as_ref()
-            .is_some_and(proxy::ManagedProxy::must_leave_former_primary)
+        self.proxy.as_ref().is_some_and(proxy::ManagedProxy::must_leave_former_primary)
     }
 
     /// Waits until the status changes in the background, for example because the proxy exited.

@@ -54,12 +54,7 @@ struct UnsettledRoute {
 
 impl SettleFilter {
     pub fn new(rule: SettlePolicy, pace: &PaceConfig, settled: RoutingTable) -> Self {
-        Self {
-            rule,
-            settle_ms: pace.settle_ms,
-            settled,
-            held: BTreeMap::new(),
-        }
+        Self { rule, settle_ms: pace.settle_ms, settled, held: BTreeMap::new() }
     }
 
     /// Returns the routing table to apply now: the settled addresses plus all new primaries.
@@ -189,10 +184,7 @@ pub struct Pacer {
 
 impl Pacer {
     pub fn new(pace: PaceConfig) -> Self {
-        Self {
-            pace,
-            ..Self::default()
-        }
+        Self { pace, ..Self::default() }
     }
 
     /// Records a change. It may remove the cause of earlier refusals, so the backoff is reset.
@@ -302,11 +294,7 @@ mod tests {
     fn table(routes: &[(&str, u16, u64, &[u16])]) -> RoutingTable {
         let at = |port: &u16| Address::parse("10.0.0.1", &port.to_string()).unwrap();
         let route = |(group, primary, version, replicas): &(&str, u16, u64, &[u16])| {
-            let route = Route {
-                primary: at(primary),
-                version: *version,
-                replicas: replicas.iter().map(at).collect(),
-            };
+            let route = Route { primary: at(primary), version: *version, replicas: replicas.iter().map(at).collect() };
             ((*group).to_owned(), route)
         };
         RoutingTable {
@@ -374,11 +362,7 @@ mod tests {
         pacer.changed(Instant(1_000));
         assert_eq!(pacer.due(), Some(Instant(1_190)), "it may never end");
         pacer.set_open_switches([begun(SwitchKind::Failover, 1_050)].iter());
-        assert_eq!(
-            pacer.due(),
-            Some(Instant(1_200)),
-            "never longer than the longest debounce"
-        );
+        assert_eq!(pacer.due(), Some(Instant(1_200)), "never longer than the longest debounce");
         pacer.changed(Instant(1_080));
         pacer.set_open_switches([].iter());
         assert_eq!(pacer.due(), Some(Instant(1_110)));
@@ -456,10 +440,7 @@ mod tests {
         let mut settling = SettleFilter::new(SettlePolicy::Replicas, &PACE, RoutingTable::default());
         assert!(settling.update(&table(&[("g", 1, 1, &[2])]), Instant(0)), "new");
         assert!(!settling.update(&table(&[("g", 1, 1, &[])]), Instant(10)), "replicas");
-        assert_eq!(
-            (settling.is_holding(), settling.next_release()),
-            (true, Some(Instant(5_010)))
-        );
+        assert_eq!((settling.is_holding(), settling.next_release()), (true, Some(Instant(5_010))));
         assert!(settling.update(&table(&[("g", 2, 2, &[])]), Instant(20)), "primary");
         assert_eq!(settling.take(), &table(&[("g", 2, 2, &[])]));
         assert_eq!((settling.is_holding(), settling.next_release()), (false, None));
@@ -469,15 +450,9 @@ mod tests {
     fn where_all_changes_settle_the_last_addresses_are_passed_on_after_settle_ms() {
         let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, table(&[("g", 1, 1, &[2])]));
         assert!(!settling.update(&table(&[("g", 2, 2, &[])]), Instant(1_000)));
-        assert!(
-            !settling.update(&table(&[("g", 2, 3, &[])]), Instant(3_000)),
-            "the same addresses"
-        );
+        assert!(!settling.update(&table(&[("g", 2, 3, &[])]), Instant(3_000)), "the same addresses");
         assert_eq!(settling.next_release(), Some(Instant(6_000)));
-        assert!(
-            !settling.update(&table(&[("g", 2, 3, &[1])]), Instant(5_000)),
-            "other addresses"
-        );
+        assert!(!settling.update(&table(&[("g", 2, 3, &[1])]), Instant(5_000)), "other addresses");
         assert!(!settling.release(Instant(9_999)));
         assert!(settling.release(Instant(10_000)));
         assert_eq!(settling.take(), &table(&[("g", 2, 3, &[1])]));
@@ -487,10 +462,7 @@ mod tests {
     fn an_unsettled_primary_is_applied_together_with_other_changes() {
         let start = table(&[("a", 1, 1, &[2]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]);
         let mut settling = SettleFilter::new(SettlePolicy::All, &PACE, start);
-        assert!(!settling.update(
-            &table(&[("a", 1, 1, &[]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]),
-            Instant(0)
-        ));
+        assert!(!settling.update(&table(&[("a", 1, 1, &[]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]), Instant(0)));
         let now = table(&[("a", 1, 1, &[]), ("b", 6, 2, &[]), ("c", 7, 1, &[])]);
         assert!(!settling.update(&now, Instant(4_000)));
         assert!(settling.release(Instant(5_000)), "a has settled");

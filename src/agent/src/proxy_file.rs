@@ -89,10 +89,7 @@ impl ProxyServer {
 
     /// The replicas that have IP addresses.
     pub fn replica_addresses(&self) -> Vec<Address> {
-        self.replicas
-            .iter()
-            .filter_map(|text| server::parse_address(text))
-            .collect()
+        self.replicas.iter().filter_map(|text| server::parse_address(text)).collect()
     }
 
     /// Returns why this server's address must not be changed; `None` if it may be.
@@ -152,11 +149,7 @@ impl Template {
             }
             ProxyKind::Bdrp | ProxyKind::Netease => (text, Vec::new()),
         };
-        Ok(Self {
-            encoding,
-            names,
-            ..Self::parse(&text, kind)?
-        })
+        Ok(Self { encoding, names, ..Self::parse(&text, kind)? })
     }
 
     /// Parses config text. Rejects, with a line number, anything that [`Template::render`] could
@@ -239,10 +232,7 @@ impl Template {
                 true => " # cfgserver: was true, which sends keys to other shards in a failover",
                 false => "",
             };
-            Some(edit::TextEdit {
-                bytes: start..end,
-                text: format!("false{comment}"),
-            })
+            Some(edit::TextEdit { bytes: start..end, text: format!("false{comment}") })
         };
         edit::apply(&self.text, ejecting.filter_map(turn_off).collect())
     }

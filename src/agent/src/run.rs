@@ -81,10 +81,7 @@ impl Agent {
             clock,
         };
         let follower = GroupTracker::new(config, saved, board.clone(), clock);
-        tasks.spawn(
-            "save",
-            save_states(dir, board.clone(), board.unsaved.subscribe(), tasks.stopping()),
-        );
+        tasks.spawn("save", save_states(dir, board.clone(), board.unsaved.subscribe(), tasks.stopping()));
         output.follow_primaries(board.table.subscribe());
         let deliver = Delivery::new(config, board.clone(), clock).run(output, delivery.stopping());
         let report = report(Connector::new(config), board.clone(), clock);
@@ -95,13 +92,7 @@ impl Agent {
         tasks.spawn("status", status_writer.run(tasks.stopping()));
         let ends_with_agent = |proxy: &ProxyConfig| matches!(proxy.process, RestartMethod::Run(_));
         let is_signed_off = config.proxy.as_ref().is_some_and(ends_with_agent);
-        Ok(Self {
-            delivery,
-            reports,
-            tasks,
-            board,
-            sign_off: is_signed_off.then(|| Connector::new(config)),
-        })
+        Ok(Self { delivery, reports, tasks, board, sign_off: is_signed_off.then(|| Connector::new(config)) })
     }
 
     /// Stops the agent. Delivery stops first, so that the final status records the proxy's exit.

@@ -59,22 +59,13 @@ pub struct SavedState {
 
 impl Default for SavedState {
     fn default() -> Self {
-        Self {
-            format: FORMAT,
-            table: RoutingTable::default(),
-            moved: BTreeMap::new(),
-        }
+        Self { format: FORMAT, table: RoutingTable::default(), moved: BTreeMap::new() }
     }
 }
 
 /// Returns a closure that turns an I/O error into the one-line message "cannot WHAT PATH: ERROR".
 pub(super) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
-    move |error| {
-        anyhow!(io::Error::new(
-            error.kind(),
-            format!("cannot {what} {}: {error}", path.display())
-        ))
-    }
+    move |error| anyhow!(io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display())))
 }
 
 impl StateDir {
@@ -91,10 +82,7 @@ impl StateDir {
             }
             Err(error) => return Err(cannot("lock", &path)(error.into())),
         }
-        Ok(Self {
-            folder: folder.to_owned(),
-            _lock: lock,
-        })
+        Ok(Self { folder: folder.to_owned(), _lock: lock })
     }
 
     /// Reads the saved state; empty if none was saved yet.
@@ -267,17 +255,10 @@ mod tests {
     fn state() -> SavedState {
         let mut table = RoutingTable::default();
         table.set_cluster("c");
-        let route = Route {
-            primary: "10.0.0.1:1".parse().unwrap(),
-            version: 5,
-            replicas: ["[::1]:2".parse().unwrap()].into(),
-        };
+        let route =
+            Route { primary: "10.0.0.1:1".parse().unwrap(), version: 5, replicas: ["[::1]:2".parse().unwrap()].into() };
         table.update_route("g", route);
-        SavedState {
-            table,
-            moved: [("g".to_owned(), Timestamp(7))].into(),
-            ..SavedState::default()
-        }
+        SavedState { table, moved: [("g".to_owned(), Timestamp(7))].into(), ..SavedState::default() }
     }
 
     #[test]
@@ -338,10 +319,7 @@ mod tests {
         assert!(!is_running(folder.path()).unwrap());
         let first = StateDir::open(folder.path()).unwrap();
         let refused = StateDir::open(folder.path()).unwrap_err().to_string();
-        assert!(
-            refused.starts_with("another agent is running with state-dir "),
-            "{refused}"
-        );
+        assert!(refused.starts_with("another agent is running with state-dir "), "{refused}");
         assert!(is_running(folder.path()).unwrap());
         drop(first);
         assert!(!is_running(folder.path()).unwrap());
@@ -371,13 +349,7 @@ mod tests {
         let good = fs::read_to_string(&path).unwrap();
         let torn = good[..good.len() / 2].to_owned();
         let newer = good.replace("\"cfgserver-agent-state\": 1", "\"cfgserver-agent-state\": 2");
-        for text in [
-            String::new(),
-            torn,
-            newer,
-            "{}".to_owned(),
-            "\u{0}\u{0}\u{0}".to_owned(),
-        ] {
+        for text in [String::new(), torn, newer, "{}".to_owned(), "\u{0}\u{0}\u{0}".to_owned()] {
             fs::write(&path, &text).unwrap();
             let refused = dir.load().unwrap_err().to_string();
             assert!(refused.contains("is not a valid agent state"), "{refused}");
@@ -385,12 +357,7 @@ mod tests {
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
         }
         fs::write(&path, b"\xff\xff").unwrap();
-        assert!(
-            dir.load()
-                .unwrap_err()
-                .to_string()
-                .contains("is not a valid agent state")
-        );
+        assert!(dir.load().unwrap_err().to_string().contains("is not a valid agent state"));
     }
 
     #[test]

@@ -91,10 +91,7 @@ impl AgentStatus {
         if !running {
             faults.push("the agent is not running".to_owned());
         } else if age_ms > STALE_MS {
-            faults.push(format!(
-                "the agent has not updated its status for {}",
-                format_duration(age_ms)
-            ));
+            faults.push(format!("the agent has not updated its status for {}", format_duration(age_ms)));
         }
         if running && self.reconfigured {
             faults.push(format!("{} has changed: restart the agent", self.config));
@@ -107,10 +104,7 @@ impl AgentStatus {
                 faults.push(format!("node {node} is not in contact with a leader"));
             }
             Some(node) if silent_ms > NO_REPLY_MS => {
-                faults.push(format!(
-                    "node {node} has not replied for {}",
-                    format_duration(silent_ms)
-                ));
+                faults.push(format!("node {node} has not replied for {}", format_duration(silent_ms)));
             }
             Some(_) if !following.complete => faults.push("not all groups have been looked up yet".to_owned()),
             Some(_) => {}
@@ -126,9 +120,7 @@ impl AgentStatus {
                     faults.push(format!("the node has an older version of group {name} than the agent"));
                 }
                 (false, Some(_)) if following.contradicting.contains(name) => {
-                    faults.push(format!(
-                        "the node reports a different address for group {name} with the same version"
-                    ));
+                    faults.push(format!("the node reports a different address for group {name} with the same version"));
                 }
                 (false, Some(_)) => {}
             }
@@ -203,11 +195,7 @@ impl AgentStatus {
             #[serde(flatten)]
             status: &'s AgentStatus,
         }
-        let document = Document {
-            running,
-            faults: self.faults(running, now),
-            status: self,
-        };
+        let document = Document { running, faults: self.faults(running, now), status: self };
         pretty_json(&document).unwrap_or_default()
     }
 
@@ -228,19 +216,12 @@ impl AgentStatus {
             },
         );
         line("config", self.config.clone());
-        line(
-            "cluster",
-            self.cluster.clone().unwrap_or_else(|| "not known yet".to_owned()),
-        );
+        line("cluster", self.cluster.clone().unwrap_or_else(|| "not known yet".to_owned()));
         line(
             "node",
             match (&following.node, following.connected_at) {
                 (Some(node), Some(connected_at)) => {
-                    let contact = if following.in_contact {
-                        "in contact"
-                    } else {
-                        "NOT in contact"
-                    };
+                    let contact = if following.in_contact { "in contact" } else { "NOT in contact" };
                     format!("{node}, connected {}, {contact} with a leader", ago(connected_at))
                 }
                 _ => match following.last_reply {
@@ -272,9 +253,7 @@ impl AgentStatus {
         let when = |then: Option<Timestamp>| then.map_or_else(|| "not yet".to_owned(), ago);
         if let Some(file) = &output.file {
             line("file", format!("{}, written {}", file.display(), when(output.written)));
-            let down = output
-                .proxy_down_ms
-                .map_or_else(String::new, |ms| format!(", took {ms} ms"));
+            let down = output.proxy_down_ms.map_or_else(String::new, |ms| format!(", took {ms} ms"));
             line("restart", format!("{}{down}", when(output.restarted)));
         }
         if output.named > 0 {
@@ -295,35 +274,21 @@ impl AgentStatus {
                 (Some(pid), None) => format!("process {pid}"),
                 (None, _) => "not running".to_owned(),
             };
-            let last_exit = child
-                .last_exit
-                .as_ref()
-                .map_or_else(String::new, |exit| format!(", last exit: {exit}"));
+            let last_exit = child.last_exit.as_ref().map_or_else(String::new, |exit| format!(", last exit: {exit}"));
             let restarts = child.restarts;
-            line(
-                "proxy",
-                format!("{process}, restarts after an exit: {restarts}{last_exit}"),
-            );
+            line("proxy", format!("{process}, restarts after an exit: {restarts}{last_exit}"));
         }
         if let Some(hook) = &output.hook {
             let pending = if hook.pending { ", a change is pending" } else { "" };
             line("hook", format!("succeeded {}{pending}", when(hook.last_success)));
         }
         for (name, pool) in &output.pools {
-            let runs = pool
-                .runs
-                .map_or_else(|| "none yet".to_owned(), |version| version.to_string());
+            let runs = pool.runs.map_or_else(|| "none yet".to_owned(), |version| version.to_string());
             let versions = format!("version {runs} of {}", pool.newest);
-            line(
-                "pool",
-                format!("{name} tracks cluster pool {}, {versions}", pool.follows),
-            );
+            line("pool", format!("{name} tracks cluster pool {}, {versions}", pool.follows));
         }
         for (pool, fault) in &self.following.pool_faults {
-            line(
-                "",
-                format!("pool {pool}: cannot get its topology from the node: {fault}"),
-            );
+            line("", format!("pool {pool}: cannot get its topology from the node: {fault}"));
         }
         for server in &output.unfollowed {
             line("", format!("{} is not tracked: {}", server.server, server.reason));
@@ -351,11 +316,7 @@ impl AgentStatus {
         let widths: Vec<usize> = (0..5).map(width).collect();
         let mut text = String::new();
         for row in &rows {
-            let cells: Vec<String> = row
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| format!("{cell:<width$}"))
-                .collect();
+            let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
             text.push_str(cells.join("  ").trim_end());
             text.push('\n');
         }

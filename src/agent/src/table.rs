@@ -127,10 +127,9 @@ impl RoutingTable {
     /// Rejects any cluster but the tracked one, if one is tracked.
     pub fn check_cluster(&self, cluster: &str) -> Result<(), WrongClusterError> {
         match &self.cluster {
-            Some(followed) if followed != cluster => Err(WrongClusterError {
-                met: cluster.to_owned(),
-                followed: followed.clone(),
-            }),
+            Some(followed) if followed != cluster => {
+                Err(WrongClusterError { met: cluster.to_owned(), followed: followed.clone() })
+            }
             _ => Ok(()),
         }
     }
@@ -153,9 +152,7 @@ impl RoutingTable {
     /// Whether some group owns one of these instances, in which case no group named after their
     /// server is reported missing.
     pub fn has_owner(&self, instances: &BTreeSet<Address>) -> bool {
-        instances
-            .iter()
-            .any(|address| matches!(self.owners.get(address), Some(Some(_))))
+        instances.iter().any(|address| matches!(self.owners.get(address), Some(Some(_))))
     }
 
     /// Whether `address` is a known member of the group.
@@ -168,10 +165,7 @@ impl RoutingTable {
 
     /// Stores a pool's topology if it is newer than the known one, and returns whether it was.
     pub fn update_pool(&mut self, document: TrackedTopology) -> bool {
-        let is_news = self
-            .pools
-            .get(&document.pool)
-            .is_none_or(|known| document.is_newer(known));
+        let is_news = self.pools.get(&document.pool).is_none_or(|known| document.is_newer(known));
         if is_news {
             self.pools.insert(document.pool.clone(), Arc::new(document));
         }
@@ -182,9 +176,7 @@ impl RoutingTable {
     pub fn pools_behind_cutover(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let is_behind = |document: &TrackedTopology| {
             document.servers.iter().any(|server| {
-                let route = groups
-                    .get(server.group.as_str())
-                    .and_then(|group| self.routes.get(group));
+                let route = groups.get(server.group.as_str()).and_then(|group| self.routes.get(group));
                 let has_moved = |route: &Route| route.version > document.version && !is_at(server, route.primary);
                 route.is_some_and(has_moved) && document.is_being_split(server)
             })
@@ -344,10 +336,7 @@ impl TrackedTopology {
             part_of: server.part_of.as_ref().map(ToString::to_string),
             primary: Address::new(server.ip, server.port).ok(),
         };
-        RingSpec {
-            rules: self.rules.clone(),
-            servers: self.servers.iter().map(server).collect(),
-        }
+        RingSpec { rules: self.rules.clone(), servers: self.servers.iter().map(server).collect() }
     }
 
     /// Whether the server's group is one half of a split: until the cutover, both have the same primary.
@@ -376,25 +365,15 @@ mod tests {
     }
 
     fn route(primary: u16, version: Revision, replicas: &[u16]) -> Route {
-        Route {
-            primary: at(primary),
-            version,
-            replicas: replicas.iter().map(|port| at(*port)).collect(),
-        }
+        Route { primary: at(primary), version, replicas: replicas.iter().map(|port| at(*port)).collect() }
     }
 
     #[test]
     fn a_newer_version_wins_and_an_older_one_never_does() {
         let mut table = RoutingTable::default();
         assert_eq!(table.update_route("g", route(1, 5, &[])), RouteUpdate::New);
-        assert_eq!(
-            table.update_route("g", route(2, 8, &[])),
-            RouteUpdate::Moved { from: at(1) }
-        );
-        assert_eq!(
-            table.update_route("g", route(1, 7, &[])),
-            RouteUpdate::Older { known: 8 }
-        );
+        assert_eq!(table.update_route("g", route(2, 8, &[])), RouteUpdate::Moved { from: at(1) });
+        assert_eq!(table.update_route("g", route(1, 7, &[])), RouteUpdate::Older { known: 8 });
         assert_eq!(table.update_route("g", route(2, 8, &[])), RouteUpdate::Same);
         assert_eq!(table.update_route("g", route(2, 9, &[])), RouteUpdate::Same);
         assert_eq!(table.routes["g"], route(2, 9, &[]));
@@ -422,10 +401,7 @@ mod tests {
     fn one_version_has_one_primary() {
         let mut table = RoutingTable::default();
         table.update_route("g", route(1, 5, &[]));
-        assert_eq!(
-            table.update_route("g", route(2, 5, &[])),
-            RouteUpdate::Conflicting { known: at(1) }
-        );
+        assert_eq!(table.update_route("g", route(2, 5, &[])), RouteUpdate::Conflicting { known: at(1) });
         assert_eq!(table.routes["g"].primary, at(1));
     }
 
@@ -434,10 +410,7 @@ mod tests {
         let mut table = RoutingTable::default();
         table.update_route("g", route(1, 5, &[2, 3]));
         assert_eq!(table.update_route("g", route(1, 5, &[2])), RouteUpdate::Replicas);
-        assert_eq!(
-            table.update_route("g", route(1, 4, &[2, 3])),
-            RouteUpdate::Older { known: 5 }
-        );
+        assert_eq!(table.update_route("g", route(1, 4, &[2, 3])), RouteUpdate::Older { known: 5 });
         assert_eq!(table.routes["g"].replicas, BTreeSet::from([at(2)]));
     }
 
@@ -446,10 +419,7 @@ mod tests {
         let mut table = RoutingTable::default();
         assert_eq!(table.accept_cluster("one"), Ok(()));
         let refused = table.accept_cluster("two").unwrap_err();
-        assert_eq!(
-            refused.to_string(),
-            "the node belongs to cluster two, but this agent tracks one"
-        );
+        assert_eq!(refused.to_string(), "the node belongs to cluster two, but this agent tracks one");
         assert_eq!(table.cluster.as_deref(), Some("one"));
     }
 
@@ -461,10 +431,7 @@ mod tests {
         assert!(!table.set_cluster("one"), "nothing new");
         assert!(table.set_cluster("two"));
         assert_eq!(table.routes["g"], route(1, 0, &[]));
-        assert_eq!(
-            table.update_route("g", route(2, 3, &[])),
-            RouteUpdate::Moved { from: at(1) }
-        );
+        assert_eq!(table.update_route("g", route(2, 3, &[])), RouteUpdate::Moved { from: at(1) });
     }
 
     #[test]
@@ -477,15 +444,8 @@ mod tests {
             r#"{"cluster":"c","routes":{"g":{"primary":"10.0.0.1:1","version":5,"replicas":["10.0.0.1:2"]}}}"#;
         assert_eq!(text, expected);
         assert_eq!(serde_json::from_str::<RoutingTable>(&text).unwrap(), table);
-        for (from, to) in [
-            ("10.0.0.1:1", "10.0.0.1:0"),
-            ("10.0.0.1:2", "x"),
-            ("\"g\"", "\"g\":1,\"h\""),
-        ] {
-            assert!(
-                serde_json::from_str::<RoutingTable>(&text.replace(from, to)).is_err(),
-                "{to}"
-            );
+        for (from, to) in [("10.0.0.1:1", "10.0.0.1:0"), ("10.0.0.1:2", "x"), ("\"g\"", "\"g\":1,\"h\"")] {
+            assert!(serde_json::from_str::<RoutingTable>(&text.replace(from, to)).is_err(), "{to}");
         }
     }
 }

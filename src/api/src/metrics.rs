@@ -50,7 +50,6 @@ fn of_fleet(view: &View<'_>, sources: &StatusInput<'_>) -> String {
     fleet::write(&mut text, view, sources, &mut survey);
     groups::write(&mut text, &survey.health);
     groups::write_replicas(&mut text, &survey.replicas, survey.replica_count);
-    view.knowledge
-        .loads(&mut |loads| load::write(&mut text, &view.state, loads));
+    view.knowledge.loads(&mut |loads| load::write(&mut text, &view.state, loads));
     text.into_string()
 }

@@ -65,12 +65,7 @@ impl View<'_> {
             return group.clone();
         };
         match missed.to {
-            Some(primary) => Arc::new(Group {
-                primary,
-                outage: None,
-                failover: None,
-                ..Group::clone(group)
-            }),
+            Some(primary) => Arc::new(Group { primary, outage: None, failover: None, ..Group::clone(group) }),
             None => without_address(group),
         }
     }
@@ -99,10 +94,7 @@ impl View<'_> {
 
 /// Returns a copy of the group for which no reply has a usable primary.
 pub(crate) fn without_address(group: &Group) -> Arc<Group> {
-    Arc::new(Group {
-        unproven: true,
-        ..group.clone()
-    })
+    Arc::new(Group { unproven: true, ..group.clone() })
 }
 
 /// A node's non-replicated knowledge and its reply caches. The default methods return empty values,

@@ -58,10 +58,7 @@ fn key(file: Option<&Path>) -> Result<Option<Secret>, UsageError> {
     let Some(file) = file else { return Ok(None) };
     let key = Secret::read(file, "key-file")?;
     if key.bytes().len() < KEY_BYTES_MIN {
-        let fault = format!(
-            "key-file {}: the key is shorter than {KEY_BYTES_MIN} bytes",
-            file.display()
-        );
+        let fault = format!("key-file {}: the key is shorter than {KEY_BYTES_MIN} bytes", file.display());
         return Err(UsageError::cannot_start(fault));
     }
     Ok(Some(key))
@@ -70,9 +67,7 @@ fn key(file: Option<&Path>) -> Result<Option<Secret>, UsageError> {
 pub(super) fn read_backup(line: BackupArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let key = key(line.key_file.as_deref())?;
     let (nodes, _) = nodes(line.nodes, variables)?;
-    Ok(invocation_with_nodes(nodes, move |nodes| {
-        recovery::back_up(line.output.as_deref(), key.as_ref(), nodes)
-    }))
+    Ok(invocation_with_nodes(nodes, move |nodes| recovery::back_up(line.output.as_deref(), key.as_ref(), nodes)))
 }
 
 pub(super) fn read_restore(line: RestoreArgs, variables: EnvVars) -> Result<Invocation, UsageError> {

@@ -135,9 +135,7 @@ pub(super) struct DrainArgs {
 pub(super) fn read_drain(line: DrainArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.nodes, variables)?;
-    Ok(invocation_with_nodes(nodes, move |nodes| {
-        changes::drain(&line.hosts, &line.own, &operator, nodes)
-    }))
+    Ok(invocation_with_nodes(nodes, move |nodes| changes::drain(&line.hosts, &line.own, &operator, nodes)))
 }
 
 #[derive(Debug, Args)]
@@ -159,9 +157,7 @@ pub(super) fn read_apply(line: ApplyArgs, variables: EnvVars) -> Result<Invocati
     }
     let operator = operator(line.operator, &variables);
     let (nodes, _) = nodes(line.plan.nodes, variables)?;
-    Ok(invocation_with_nodes(nodes, move |nodes| {
-        fleet_file::apply(&line.plan.own, &line.own, &operator, nodes)
-    }))
+    Ok(invocation_with_nodes(nodes, move |nodes| fleet_file::apply(&line.plan.own, &line.own, &operator, nodes)))
 }
 
 pub(super) const REGION_HELP: &str = "\

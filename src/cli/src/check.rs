@@ -55,23 +55,14 @@ pub(super) fn draft_of(layer: Layer) -> anyhow::Result<ConfigDraft> {
         (Some(id), _) => OwnEntry::Known(id.get()),
         (None, Some(peers)) if !peers.has_ids => {
             let system = rustix::system::uname();
-            OwnEntry::find(
-                peers,
-                listen,
-                layer.advertise.as_ref(),
-                &system.nodename().to_string_lossy(),
-            )?
+            OwnEntry::find(peers, listen, layer.advertise.as_ref(), &system.nodename().to_string_lossy())?
         }
         (None, _) => OwnEntry::Known(1),
     };
     let (node_id, candidates) = match entry {
         OwnEntry::Known(id) => (id, None),
         OwnEntry::OneOf(candidates) => {
-            let first = candidates
-                .entries
-                .keys()
-                .next()
-                .with_context(|| candidates.mismatch.clone())?;
+            let first = candidates.entries.keys().next().with_context(|| candidates.mismatch.clone())?;
             (*first, Some(candidates))
         }
     };
@@ -94,18 +85,11 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
     let (tls, remarks) = tls::take(&mut layer, &founding)?;
     check_port(("tls-listen", tls.listen), ("listen", Some(listen)))?;
     check_port(("tls-listen", tls.listen), ("proxy-listen", layer.proxy_listen))?;
-    for other in [
-        ("listen", Some(listen)),
-        ("proxy-listen", layer.proxy_listen),
-        ("tls-listen", tls.listen),
-    ] {
+    for other in [("listen", Some(listen)), ("proxy-listen", layer.proxy_listen), ("tls-listen", tls.listen)] {
         check_port(("http-listen", layer.http_listen), other)?;
         check_port(("outside-listen", layer.outside_listen), other)?;
     }
-    check_port(
-        ("outside-listen", layer.outside_listen),
-        ("http-listen", layer.http_listen),
-    )?;
+    check_port(("outside-listen", layer.outside_listen), ("http-listen", layer.http_listen))?;
     if layer.outside_address.is_some() && layer.outside_listen.is_none() {
         bail!("outside-address is where clients reach outside-listen, which is not set");
     }
@@ -206,10 +190,7 @@ fn advertise(
             }
         }
         BootstrapMode::Join(seed) => {
-            let listening = HostPort {
-                host: listen.ip().to_canonical().to_string(),
-                port: listen.port(),
-            };
+            let listening = HostPort { host: listen.ip().to_canonical().to_string(), port: listen.port() };
             let own = match setting {
                 Some(setting) => setting,
                 None if listen.ip().is_unspecified() => {
@@ -250,10 +231,7 @@ fn alone(listen: SocketAddr) -> HostPort {
         ip if ip.is_unspecified() => "127.0.0.1".to_owned(),
         ip => ip.to_string(),
     };
-    HostPort {
-        host,
-        port: listen.port(),
-    }
+    HostPort { host, port: listen.port() }
 }
 
 /// Rejects non-loopback addresses in a multi-node cluster. Called when no cluster secret is set.
@@ -281,32 +259,21 @@ fn limits(layer: &Layer) -> anyhow::Result<Limits> {
     let count = |setting: Option<u64>, default: usize| setting.map_or(default, |count| count as usize);
     let period = |setting: Option<u64>, default: Duration| setting.map_or(default, Duration::from_millis);
     let limits = Limits {
-        round_trip: layer
-            .round_trip_ms
-            .map_or(default.round_trip, |ms| RoundTrip::from_ms(ms.get())),
+        round_trip: layer.round_trip_ms.map_or(default.round_trip, |ms| RoundTrip::from_ms(ms.get())),
         connections_max: count(layer.connections_max.map(BoundedInt::get), default.connections_max),
-        connections_reserve: count(
-            layer.connections_reserve.map(BoundedInt::get),
-            default.connections_reserve,
-        ),
+        connections_reserve: count(layer.connections_reserve.map(BoundedInt::get), default.connections_reserve),
         subscriber_queue_bytes: count(
             layer.subscriber_queue_bytes.map(BoundedInt::get),
             default.subscriber_queue_bytes,
         ),
-        partial_request_timeout: period(
-            layer.half_frame_ms.map(BoundedInt::get),
-            default.partial_request_timeout,
-        ),
+        partial_request_timeout: period(layer.half_frame_ms.map(BoundedInt::get), default.partial_request_timeout),
         write_timeout: period(layer.forward_ms.map(BoundedInt::get), default.write_timeout),
         probe_interval_min: period(layer.probe_floor_ms.map(BoundedInt::get), default.probe_interval_min),
         info_interval: period(layer.info_every_ms.map(BoundedInt::get), default.info_interval),
         stall_threshold: period(layer.stall_ms.map(BoundedInt::get), default.stall_threshold),
     };
     let (reserve, max) = (limits.connections_reserve, limits.connections_max);
-    ensure!(
-        reserve < max,
-        "connections-reserve {reserve} must be smaller than connections-max {max}"
-    );
+    ensure!(reserve < max, "connections-reserve {reserve} must be smaller than connections-max {max}");
     Ok(limits)
 }
 
@@ -347,31 +314,16 @@ mod tests {
 
     #[test]
     fn the_own_node_must_be_among_the_peers() {
-        refused(
-            &[THREE, "node-id = 4"],
-            "node-id 4 is not among the peers (1=127.0.0.1:26379,2=",
-        );
+        refused(&[THREE, "node-id = 4"], "node-id 4 is not among the peers (1=127.0.0.1:26379,2=");
     }
 
     #[test]
     fn the_entry_in_peers_must_be_the_address_where_the_node_listens() {
-        refused(
-            &[THREE, "node-id = 2"],
-            "2=127.0.0.1:26380, is not the address where it listens (127.0.0.1:26379)",
-        );
+        refused(&[THREE, "node-id = 2"], "2=127.0.0.1:26380, is not the address where it listens (127.0.0.1:26379)");
         refused(&["peers = \"1=10.0.0.1:26379\""], "is not the address where it listens");
-        refused(
-            &["peers = \"1=redis-control:26379\""],
-            "is not the address where it listens",
-        );
-        refused(
-            &["listen = \"10.0.0.2:26379\"", "peers = \"1=10.0.0.1:26379\""],
-            "is not the address where",
-        );
-        refused(
-            &["listen = \"0.0.0.0:26379\"", "peers = \"1=0.0.0.0:26379\""],
-            "is not an address",
-        );
+        refused(&["peers = \"1=redis-control:26379\""], "is not the address where it listens");
+        refused(&["listen = \"10.0.0.2:26379\"", "peers = \"1=10.0.0.1:26379\""], "is not the address where");
+        refused(&["listen = \"0.0.0.0:26379\"", "peers = \"1=0.0.0.0:26379\""], "is not an address");
         checked(&["listen = \"0.0.0.0:26379\"", "peers = \"1=10.0.0.1:26379\""]).unwrap();
         checked(&["listen = \"10.0.0.2:26379\"", "peers = \"1=redis-control:26379\""]).unwrap();
         checked(&["peers = \"1=localhost:26379\""]).unwrap();
@@ -379,54 +331,31 @@ mod tests {
 
     #[test]
     fn advertise_must_be_the_entry_in_peers() {
-        refused(
-            &[THREE, "advertise = \"127.0.0.1:7\""],
-            "advertise 127.0.0.1:7 differs from this node's entry",
-        );
+        refused(&[THREE, "advertise = \"127.0.0.1:7\""], "advertise 127.0.0.1:7 differs from this node's entry");
         refused(&["advertise = \"0.0.0.0:7\""], "is not an address that other nodes");
         let (_file, secret) = secret();
-        let lines = [
-            "listen = \"0.0.0.0:7\"",
-            SPREAD,
-            "advertise = \"10.0.0.1:26379\"",
-            &secret,
-        ];
+        let lines = ["listen = \"0.0.0.0:7\"", SPREAD, "advertise = \"10.0.0.1:26379\"", &secret];
         assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.1:26379");
     }
 
     #[test]
     fn founding_and_joining_exclude_each_other() {
-        refused(
-            &[THREE, "join = \"127.0.0.1:9\""],
-            "peers and join are mutually exclusive",
-        );
+        refused(&[THREE, "join = \"127.0.0.1:9\""], "peers and join are mutually exclusive");
     }
 
     #[test]
     fn a_node_does_not_join_itself() {
-        refused(
-            &["join = \"127.0.0.1:26379\""],
-            "join 127.0.0.1:26379 is this node itself",
-        );
+        refused(&["join = \"127.0.0.1:26379\""], "join 127.0.0.1:26379 is this node itself");
         let translated = ["join = \"127.0.0.1:7\"", "advertise = \"127.0.0.1:7\""];
         refused(&translated, "join 127.0.0.1:7 is this node itself");
     }
 
     #[test]
     fn beyond_loopback_a_cluster_needs_a_secret() {
-        refused(
-            &["listen = \"10.0.0.1:26379\"", SPREAD],
-            "(10.0.0.1:26379) needs a secret",
-        );
+        refused(&["listen = \"10.0.0.1:26379\"", SPREAD], "(10.0.0.1:26379) needs a secret");
         refused(&["join = \"10.0.0.1:26379\""], "(10.0.0.1:26379) needs a secret");
-        refused(
-            &["join = \"redis-control:26379\""],
-            "(redis-control:26379) needs a secret",
-        );
-        refused(
-            &["listen = \"0.0.0.0:26379\"", THREE],
-            "(listen 0.0.0.0:26379) needs a secret",
-        );
+        refused(&["join = \"redis-control:26379\""], "(redis-control:26379) needs a secret");
+        refused(&["listen = \"0.0.0.0:26379\"", THREE], "(listen 0.0.0.0:26379) needs a secret");
         let joining = ["join = \"127.0.0.1:9\"", "advertise = \"10.0.0.1:26379\""];
         refused(&joining, "(advertise 10.0.0.1:26379) needs a secret");
         let (_file, secret) = secret();
@@ -437,10 +366,7 @@ mod tests {
     fn a_cluster_of_one_needs_no_secret_anywhere() {
         let config = checked(&["listen = \"0.0.0.0:26379\""]).unwrap();
         assert_eq!(config.advertise.to_string(), "127.0.0.1:26379");
-        assert_eq!(
-            checked(&["listen = \"[::]:5\""]).unwrap().advertise.to_string(),
-            "127.0.0.1:5"
-        );
+        assert_eq!(checked(&["listen = \"[::]:5\""]).unwrap().advertise.to_string(), "127.0.0.1:5");
         checked(&["listen = \"10.0.0.1:1\"", "peers = \"1=10.0.0.1:1\""]).unwrap();
     }
 
@@ -448,10 +374,7 @@ mod tests {
     fn a_joining_node_needs_an_address_for_the_others() {
         let (_file, secret) = secret();
         let lines = ["listen = \"0.0.0.0:26379\"", "join = \"10.0.0.1:26379\"", &secret];
-        refused(
-            &lines,
-            "is not an address that other nodes can connect to: set advertise",
-        );
+        refused(&lines, "is not an address that other nodes can connect to: set advertise");
         let lines = ["listen = \"10.0.0.4:26379\"", "join = \"10.0.0.1:26379\"", &secret];
         assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.4:26379");
     }
@@ -461,20 +384,11 @@ mod tests {
         let config = checked(&["proxy-listen = \"0.0.0.0:26380\""]).unwrap();
         assert_eq!(config.proxy_listen.unwrap().to_string(), "0.0.0.0:26380");
         assert_eq!(config.advertise.to_string(), "127.0.0.1:26379");
-        refused(
-            &["proxy-listen = \"127.0.0.1:0\""],
-            "proxy-listen needs a port other than 0",
-        );
+        refused(&["proxy-listen = \"127.0.0.1:0\""], "proxy-listen needs a port other than 0");
         let fault = "proxy-listen 127.0.0.1:26379 must use a different port from listen";
         refused(&["proxy-listen = \"127.0.0.1:26379\""], fault);
-        refused(
-            &["proxy-listen = \"127.0.0.1:26379\"", "listen = \"0.0.0.0:26379\""],
-            fault,
-        );
-        refused(
-            &["proxy-listen = \"127.0.0.1:26379\"", "listen = \"[::1]:26379\""],
-            fault,
-        );
+        refused(&["proxy-listen = \"127.0.0.1:26379\"", "listen = \"0.0.0.0:26379\""], fault);
+        refused(&["proxy-listen = \"127.0.0.1:26379\"", "listen = \"[::1]:26379\""], fault);
     }
 
     #[test]
@@ -505,10 +419,7 @@ mod tests {
 
     #[test]
     fn the_reserve_must_be_smaller_than_the_limit() {
-        refused(
-            &["connections-max = 200", "connections-reserve = 200"],
-            "must be smaller than",
-        );
+        refused(&["connections-max = 200", "connections-reserve = 200"], "must be smaller than");
     }
 
     #[test]
@@ -526,9 +437,6 @@ mod tests {
 
     #[test]
     fn a_bad_secret_file_is_refused_even_on_loopback() {
-        refused(
-            &["cluster-secret-file = \"/does/not/exist\""],
-            "cannot read /does/not/exist",
-        );
+        refused(&["cluster-secret-file = \"/does/not/exist\""], "cannot read /does/not/exist");
     }
 }

@@ -17,16 +17,8 @@ const VARIABLE: &str = "CFGSERVER_CLIENT_CONFIG";
 pub(super) const NAME: &str = "client.toml";
 /// The folder of the packaged service's files.
 pub(super) const PACKAGE_FOLDER: &str = "/etc/cfgserver";
-const KEYS: [&str; 8] = [
-    "nodes",
-    "user",
-    "password-file",
-    "tls",
-    "tls-ca-cert-file",
-    "tls-cert-file",
-    "tls-key-file",
-    "tls-name",
-];
+const KEYS: [&str; 8] =
+    ["nodes", "user", "password-file", "tls", "tls-ca-cert-file", "tls-cert-file", "tls-key-file", "tls-name"];
 
 /// The nodes of a cluster, and how to log in to them.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -45,9 +37,7 @@ impl ClientFile {
     /// Reads the operator's file, if there is one.
     pub(super) fn find(environment: &EnvVars) -> anyhow::Result<Option<Self>> {
         let variable = |name: &str| {
-            let found = environment
-                .iter()
-                .find(|(known, value)| known == name && !value.is_empty());
+            let found = environment.iter().find(|(known, value)| known == name && !value.is_empty());
             found.map(|(_, value)| PathBuf::from(value))
         };
         let folder = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
@@ -92,14 +82,8 @@ impl ClientFile {
             Ok(())
         })?;
         let path = path.display();
-        ensure!(
-            !file.nodes.is_empty(),
-            "{path} names no nodes: add nodes = [\"HOST\", ...]"
-        );
-        ensure!(
-            file.user.is_none() || file.password_file.is_some(),
-            "{path}: user needs password-file"
-        );
+        ensure!(!file.nodes.is_empty(), "{path} names no nodes: add nodes = [\"HOST\", ...]");
+        ensure!(file.user.is_none() || file.password_file.is_some(), "{path}: user needs password-file");
         Ok(file)
     }
 }
@@ -149,15 +133,8 @@ fn node_of(layer: Layer) -> Option<LocalNode> {
     let ip = Some(listen?.ip().to_canonical()).filter(|ip| !ip.is_unspecified());
     Some(LocalNode {
         tls,
-        address: HostPort {
-            host: ip.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
-            port: listen?.port(),
-        },
-        peers: peers
-            .into_iter()
-            .flat_map(|peers| peers.addresses.into_values())
-            .chain(join)
-            .collect(),
+        address: HostPort { host: ip.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(), port: listen?.port() },
+        peers: peers.into_iter().flat_map(|peers| peers.addresses.into_values()).chain(join).collect(),
     })
 }
 
@@ -174,10 +151,7 @@ mod tests {
     fn other_spellings_give_the_same_file() {
         let file = parse("nodes = [\"a\", \"b:1\"]\nuser = \"ops\"\npassword-file = \"secret\"\ntls = true\n").unwrap();
         assert_eq!(file.password_file, Some("/home/a/secret".into()));
-        assert_eq!(
-            Vec::from_iter(file.nodes.iter().map(ToString::to_string)),
-            ["a:26379", "b:1"]
-        );
+        assert_eq!(Vec::from_iter(file.nodes.iter().map(ToString::to_string)), ["a:26379", "b:1"]);
         let other = "\u{feff}Nodes = \"a, b:1\"\r\nUSER = 'ops'\r\npassword_file = \"/home/a/secret\"\r\ntls = \"Yes\"";
         assert_eq!(parse(other).unwrap(), file);
     }
@@ -198,10 +172,7 @@ mod tests {
         };
         assert_eq!(only_tls.tls, Some(expected));
         let both = node(&format!("{tls}listen = \"10.0.0.1:26379\""));
-        assert_eq!(
-            (both.address.to_string(), both.tls),
-            ("10.0.0.1:26379".to_owned(), None)
-        );
+        assert_eq!((both.address.to_string(), both.tls), ("10.0.0.1:26379".to_owned(), None));
     }
 
     #[test]

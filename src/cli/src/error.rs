@@ -16,26 +16,17 @@ pub struct UsageError {
 
 impl UsageError {
     pub(super) fn usage(error: &clap::Error) -> Self {
-        Self {
-            code: EXIT_USAGE,
-            text: text_of(error).trim_end().to_owned(),
-        }
+        Self { code: EXIT_USAGE, text: text_of(error).trim_end().to_owned() }
     }
 
     /// Creates an error for a command line that clap accepts but that is still invalid.
     pub(super) fn misused(fault: impl fmt::Display) -> Self {
-        Self {
-            code: EXIT_USAGE,
-            text: format!("cfgserver: {fault}"),
-        }
+        Self { code: EXIT_USAGE, text: format!("cfgserver: {fault}") }
     }
 
     /// Creates an error for an unusable configuration.
     pub(super) fn cannot_start(fault: impl fmt::Display) -> Self {
-        Self {
-            code: EXIT_CANNOT_START,
-            text: format!("cfgserver: {fault}"),
-        }
+        Self { code: EXIT_CANNOT_START, text: format!("cfgserver: {fault}") }
     }
 }
 

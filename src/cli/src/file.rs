@@ -58,10 +58,7 @@ pub(super) fn read_entries(
         let name = key.get_ref().to_ascii_lowercase().replace('_', "-");
         if !names.contains(&name) {
             let known = names.join(", ");
-            return Err(refuse(format!(
-                "unknown field `{}`, expected one of {known}",
-                key.get_ref()
-            )));
+            return Err(refuse(format!("unknown field `{}`, expected one of {known}", key.get_ref())));
         }
         if given.contains(&name) {
             return Err(refuse(format!("duplicate key: {name} is given twice")));
@@ -119,10 +116,7 @@ fn merge(above: Layer) -> anyhow::Result<ConfigDraft> {
     let empty = file == Layer::default();
     let mut draft = draft_of(above.over(file))?;
     if empty {
-        let remark = format!(
-            "{} has no settings: using the defaults, see cfgserver serve --help",
-            path.display()
-        );
+        let remark = format!("{} has no settings: using the defaults, see cfgserver serve --help", path.display());
         draft.config.remarks.push(remark);
     }
     Ok(draft)
@@ -195,12 +189,8 @@ mod config_tests {
     #[test]
     fn options_win_over_environment_over_file() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
-        file.write_all(b"node-id = 3\nlog-level = \"warn\"\nstall-ms = 900\n")
-            .unwrap();
-        let flags = Layer {
-            node_id: Some("5".parse().unwrap()),
-            ..Layer::default()
-        };
+        file.write_all(b"node-id = 3\nlog-level = \"warn\"\nstall-ms = 900\n").unwrap();
+        let flags = Layer { node_id: Some("5".parse().unwrap()), ..Layer::default() };
         let environment = [
             ("CFGSERVER_CONFIG".into(), file.path().as_os_str().to_owned()),
             ("CFGSERVER_NODE_ID".into(), "4".into()),
@@ -214,10 +204,7 @@ mod config_tests {
 
     #[test]
     fn the_error_names_a_missing_file() {
-        let flags = Layer {
-            config: Some("/does/not/exist.toml".into()),
-            ..Layer::default()
-        };
+        let flags = Layer { config: Some("/does/not/exist.toml".into()), ..Layer::default() };
         let error = load(flags, []).unwrap_err().to_string();
         assert!(error.starts_with("cannot read /does/not/exist.toml: "), "{error}");
     }
@@ -227,10 +214,7 @@ mod config_tests {
         let warnings = |content: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(content.as_bytes()).unwrap();
-            let flags = Layer {
-                config: Some(file.path().to_owned()),
-                ..Layer::default()
-            };
+            let flags = Layer { config: Some(file.path().to_owned()), ..Layer::default() };
             load(flags, []).unwrap().warnings()
         };
         for empty in ["", "# node-id = 1\n", "\u{feff}\r\n"] {
@@ -242,10 +226,7 @@ mod config_tests {
     #[test]
     fn an_even_number_of_nodes_is_accepted_with_a_warning() {
         let with = |peers: &str| {
-            let layer = Layer {
-                peers: Some(peers.parse().unwrap()),
-                ..Layer::default()
-            };
+            let layer = Layer { peers: Some(peers.parse().unwrap()), ..Layer::default() };
             load(layer, []).unwrap().warnings().len()
         };
         assert_eq!(with("1=127.0.0.1:26379,2=127.0.0.1:26380"), 1);

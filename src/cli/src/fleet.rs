@@ -53,9 +53,7 @@ pub(super) fn read(line: FakeFleetArgs) -> Result<Invocation, UsageError> {
     let control = line.control;
     if let Some(address) = control.filter(|address| !address.ip().is_loopback()) {
         // The control port has no authentication, so other hosts must not be able to reach it.
-        return Err(UsageError::misused(format!(
-            "--control {address} is not a loopback address"
-        )));
+        return Err(UsageError::misused(format!("--control {address} is not a loopback address")));
     }
     let own = line.tls_cert_file.zip(line.tls_key_file);
     let tls = Tls::load(TlsFiles {

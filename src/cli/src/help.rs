@@ -27,39 +27,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "user",
         ],
     ),
-    (
-        "Setup commands",
-        &["init", "import", "export", "plan", "apply", "check-config"],
-    ),
-    (
-        "Fleet commands",
-        &[
-            "balance",
-            "redis-config",
-            "split",
-            "forget-proxy",
-            "redis-cluster",
-            "region",
-            "joined",
-        ],
-    ),
-    (
-        "Services and tools",
-        &[
-            "serve",
-            "run",
-            "agent",
-            "keeper",
-            "fake-fleet",
-            "completions",
-            "man",
-            "help",
-        ],
-    ),
-    (
-        "Backup and recovery commands",
-        &["backup", "restore", "recover", "reset-password"],
-    ),
+    ("Setup commands", &["init", "import", "export", "plan", "apply", "check-config"]),
+    ("Fleet commands", &["balance", "redis-config", "split", "forget-proxy", "redis-cluster", "region", "joined"]),
+    ("Services and tools", &["serve", "run", "agent", "keeper", "fake-fleet", "completions", "man", "help"]),
+    ("Backup and recovery commands", &["backup", "restore", "recover", "reset-password"]),
 ];
 
 /// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
@@ -69,18 +40,12 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver status", &["check", "get", "health", "info", "show", "state"]),
     ("cfgserver group list", &["groups", "list", "ls", "masters"]),
     ("cfgserver status hosts", &["host", "hosts"]),
-    (
-        "cfgserver node list",
-        &["cluster", "leader", "members", "nodes", "peers"],
-    ),
+    ("cfgserver node list", &["cluster", "leader", "members", "nodes", "peers"]),
     ("cfgserver status pools", &["pool", "pools"]),
     ("cfgserver status proxies", &["proxies", "proxy"]),
     ("cfgserver status regions", &["regions"]),
     ("cfgserver status zones", &["zone", "zones"]),
-    (
-        "cfgserver failover GROUP",
-        &["elect", "move", "promote", "reelect", "switch"],
-    ),
+    ("cfgserver failover GROUP", &["elect", "move", "promote", "reelect", "switch"]),
     ("cfgserver drain HOST --for TIME", &["evacuate", "reboot"]),
     ("cfgserver balance", &["rebalance"]),
     ("cfgserver region takeover REGION", &["takeover"]),
@@ -93,10 +58,7 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver import FILE", &["migrate", "sentinel"]),
     ("cfgserver serve", &["daemon", "server", "start"]),
     ("cfgserver node add HOST", &["join"]),
-    (
-        "cfgserver init --peers HOST,HOST,HOST",
-        &["bootstrap", "create", "setup"],
-    ),
+    ("cfgserver init --peers HOST,HOST,HOST", &["bootstrap", "create", "setup"]),
     ("cfgserver group remove GROUP", &["delete", "remove", "rm"]),
     ("cfgserver group set GROUP KEY=VALUE", &["set"]),
     ("cfgserver user list", &["acl", "users"]),
@@ -165,12 +127,9 @@ mod tests {
         assert_eq!(grouped.len(), all.len());
         assert_eq!(grouped.into_iter().collect::<BTreeSet<_>>(), all);
         let help = super::program().render_help().to_string();
-        for line in [
-            "Daily commands:\n  status ",
-            "\n\nBackup and recovery commands:\n  backup ",
-            "\n\nOptions:\n",
-            "--config",
-        ] {
+        for line in
+            ["Daily commands:\n  status ", "\n\nBackup and recovery commands:\n  backup ", "\n\nOptions:\n", "--config"]
+        {
             assert!(help.contains(line), "{line}:\n{help}");
         }
     }
@@ -183,10 +142,7 @@ mod tests {
             let mut typed = command.split(' ');
             if typed.next() == Some("cfgserver") {
                 let first = typed.next().unwrap();
-                assert!(
-                    first.starts_with("--") || program.find_subcommand(first).is_some(),
-                    "{command}"
-                );
+                assert!(first.starts_with("--") || program.find_subcommand(first).is_some(), "{command}");
             }
             for word in *words {
                 assert!(seen.insert(word) && program.find_subcommand(word).is_none(), "{word}");

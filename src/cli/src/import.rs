@@ -197,18 +197,13 @@ pub(super) fn read_export(line: ExportArgs, variables: EnvVars) -> Result<Invoca
     if line.format.is_some() {
         return Ok(Invocation::tool(move || fleet_file::print_fleet(&nodes)));
     }
-    let from = RemoteServer {
-        address: nodes.addresses.into_iter().next().unwrap_or_else(default_node),
-        login: nodes.login,
-    };
+    let from =
+        RemoteServer { address: nodes.addresses.into_iter().next().unwrap_or_else(default_node), login: nodes.login };
     Ok(Invocation::tool(move || import::print_groups(&from, line.users)))
 }
 
 pub(super) fn default_node() -> HostPort {
-    HostPort {
-        host: "127.0.0.1".to_owned(),
-        port: HostPort::DEFAULT_NODE_PORT,
-    }
+    HostPort { host: "127.0.0.1".to_owned(), port: HostPort::DEFAULT_NODE_PORT }
 }
 
 /// Builds and validates the `import` invocation from the options and the environment. Reads the
@@ -217,9 +212,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
     if let Some(node) = line.redis_cluster.clone() {
         let mut login = server_login(&line, &variables)?;
         (_, login.tls) = line.tls.clients(line.redis_cluster_tls)?;
-        return Ok(Invocation::tool(move || {
-            fleet_file::import_redis_cluster(&node, &line.name, &login)
-        }));
+        return Ok(Invocation::tool(move || fleet_file::import_redis_cluster(&node, &line.name, &login)));
     }
     if line.format.is_some() {
         return read_proxy_files(line, variables);
@@ -273,10 +266,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
         auth.push(("auth-user", ImportValue::Plain(text("auth-user", user.as_bytes())?)));
     }
     if let Some(password) = environment.password(line.auth_pass_file, "auth-pass-file", "AUTH_PASS")? {
-        auth.push((
-            "auth-pass",
-            ImportValue::Secret(text("auth-pass-file", password.bytes())?),
-        ));
+        auth.push(("auth-pass", ImportValue::Secret(text("auth-pass-file", password.bytes())?)));
     }
     let options = ImportOptions {
         mode,
@@ -289,11 +279,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
             _ => UserImportPolicy::ImportUnlessOpen,
         },
         replace: line.replace,
-        secrets: if line.secrets {
-            SecretPolicy::Overwrite
-        } else {
-            SecretPolicy::Keep
-        },
+        secrets: if line.secrets { SecretPolicy::Overwrite } else { SecretPolicy::Keep },
         auth,
     };
     let import = ImportJob {
@@ -324,9 +310,7 @@ fn read_proxy_files(line: ImportArgs, variables: EnvVars) -> Result<Invocation, 
         tls: line.tls,
     };
     let (nodes, are_named) = nodes(named, node_variables(&variables))?;
-    Ok(Invocation::tool(move || {
-        fleet_file::import_files(&line.files, &nodes, are_named, &server_login)
-    }))
+    Ok(Invocation::tool(move || fleet_file::import_files(&line.files, &nodes, are_named, &server_login)))
 }
 
 /// Returns the credentials for the Redis servers being imported, without TLS.
@@ -459,22 +443,14 @@ mod tests {
                 .collect()
         };
         let map = |set: &[(&str, &str)]| -> BTreeMap<String, String> {
-            set.iter()
-                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-                .collect()
+            set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
         };
         let usual = [("CFGSERVER_NODES", "n1:1"), ("CFGSERVER_NODES_PASSWORD", "hush")];
         assert_eq!(read(&usual), map(&usual));
         let with = |more: &[(&'static str, &'static str)]| read(&[&usual, more].concat());
         assert_eq!(with(&[("CFGSERVER_IMPORT_TO", "")]), map(&usual));
-        assert_eq!(
-            with(&[("CFGSERVER_IMPORT_TO", "n2:1")]),
-            map(&[("CFGSERVER_NODES", "n2:1")])
-        );
+        assert_eq!(with(&[("CFGSERVER_IMPORT_TO", "n2:1")]), map(&[("CFGSERVER_NODES", "n2:1")]));
         let login = with(&[("CFGSERVER_IMPORT_TO_PASSWORD_FILE", "p")]);
-        assert_eq!(
-            login,
-            map(&[("CFGSERVER_NODES", "n1:1"), ("CFGSERVER_NODES_PASSWORD_FILE", "p")])
-        );
+        assert_eq!(login, map(&[("CFGSERVER_NODES", "n1:1"), ("CFGSERVER_NODES_PASSWORD_FILE", "p")]));
     }
 }

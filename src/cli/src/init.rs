@@ -85,11 +85,7 @@ impl InitArgs {
     /// Returns one configuration for all hosts, or one for each node of a trial.
     fn node_files(&self, folder: &Path, admin: &PasswordHash) -> anyhow::Result<Files> {
         let addresses = &self.peers.addresses;
-        let local = if self.protect_local {
-            "initial-protect-local = \"yes\"\n"
-        } else {
-            ""
-        };
+        let local = if self.protect_local { "initial-protect-local = \"yes\"\n" } else { "" };
         ensure!(
             addresses.values().all(|peer| Some(peer.port) != self.http_port),
             "--http-port must differ from the port of the peers"
@@ -107,10 +103,7 @@ impl InitArgs {
                 admin.as_str()
             )
         };
-        if let Some(address) = addresses
-            .values()
-            .find(|peer| peer.ip().is_some_and(|ip| ip.is_unspecified()))
-        {
+        if let Some(address) = addresses.values().find(|peer| peer.ip().is_some_and(|ip| ip.is_unspecified())) {
             anyhow::bail!("{address} is not an address that other nodes can connect to");
         }
         if self.is_trial() {
@@ -121,18 +114,12 @@ impl InitArgs {
                 if let Some(port) = self.http_port.filter(|_| addresses.keys().next() == Some(id)) {
                     own += &format!("http-listen = \"{}\"\n", host_port(&listen.host, port));
                 }
-                (
-                    format!("node-{id}.toml"),
-                    config(own, folder, &folder.join(format!("data-{id}"))),
-                )
+                (format!("node-{id}.toml"), config(own, folder, &folder.join(format!("data-{id}"))))
             };
             return Ok(addresses.iter().map(of_node).collect());
         }
         let port = addresses.values().next().map_or(0, |first| first.port);
-        ensure!(
-            !self.peers.has_ids,
-            "leave out the ids: nodes are numbered from 1, and each finds itself in the list"
-        );
+        ensure!(!self.peers.has_ids, "leave out the ids: nodes are numbered from 1, and each finds itself in the list");
         ensure!(
             addresses.values().all(|peer| peer.port == port && !peer.is_loopback()),
             "all hosts get the same file, so the peers need the same port, and none can be a loopback address"
@@ -145,10 +132,7 @@ impl InitArgs {
             host_port(any, port),
             host_port(any, self.http_port.unwrap_or(HTTP_PORT))
         );
-        Ok(vec![(
-            NODE_FILE.to_owned(),
-            config(own, Path::new(PACKAGE_FOLDER), Path::new(DATA_DIR)),
-        )])
+        Ok(vec![(NODE_FILE.to_owned(), config(own, Path::new(PACKAGE_FOLDER), Path::new(DATA_DIR)))])
     }
 
     fn instructions(&self) -> String {
@@ -227,13 +211,7 @@ mod tests {
 
     fn init(peers: &str, dir: &Path) -> anyhow::Result<u8> {
         let (peers, dir) = (peers.parse().unwrap(), dir.to_owned());
-        InitArgs {
-            peers,
-            dir,
-            protect_local: false,
-            http_port: None,
-        }
-        .run()
+        InitArgs { peers, dir, protect_local: false, http_port: None }.run()
     }
 
     #[test]
@@ -244,20 +222,10 @@ mod tests {
         let password = fs::read_to_string(dir.join(PASSWORD_FILE)).unwrap();
         for id in [1, 2] {
             let config = Some(dir.join(format!("node-{id}.toml")));
-            let config = file::load(
-                Layer {
-                    config,
-                    ..Layer::default()
-                },
-                [],
-            )
-            .unwrap();
+            let config = file::load(Layer { config, ..Layer::default() }, []).unwrap();
             assert!(config.node_id == id && config.protect_new_cluster && config.lost_writes.is_some());
             assert_eq!(config.initial_defaults, InitialDefaults::recommended());
-            assert_eq!(
-                config.initial_admin_hash,
-                Some(PasswordHash::of(password.trim().as_bytes()))
-            );
+            assert_eq!(config.initial_admin_hash, Some(PasswordHash::of(password.trim().as_bytes())));
         }
         assert!(init("10.0.0.1", &dir).unwrap_err().to_string().contains("exists"));
         assert!(!dir.join(NODE_FILE).exists());

@@ -49,10 +49,7 @@ pub(super) struct KeeperArgs {
 pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     let tls = line.nodes.tls.load_server_tls()?;
     let (nodes, _) = nodes_of_service(line.nodes, variables)?;
-    let listen = Address {
-        ip: line.listen.ip(),
-        port: line.listen.port(),
-    };
+    let listen = Address { ip: line.listen.ip(), port: line.listen.port() };
     let address = line.advertise.unwrap_or(listen);
     if address.ip.is_unspecified() || address.port == 0 {
         return Err(UsageError::misused(
@@ -68,7 +65,5 @@ pub(super) fn read(mut line: KeeperArgs, variables: EnvVars) -> Result<Invocatio
         nodes,
         tls,
     };
-    Ok(Invocation::tool(move || {
-        Ok(run_keeper(&config, line.log.log_level, line.log.log_format))
-    }))
+    Ok(Invocation::tool(move || Ok(run_keeper(&config, line.log.log_level, line.log.log_format))))
 }

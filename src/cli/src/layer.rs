@@ -247,9 +247,7 @@ impl Layer {
     /// Parses one setting. The error is one line.
     pub(super) fn of_option(option: &str, value: &OsStr) -> Result<Self, String> {
         let options = options();
-        let argument = options
-            .get_arguments()
-            .find(|argument| argument.get_long() == Some(option));
+        let argument = options.get_arguments().find(|argument| argument.get_long() == Some(option));
         let value = argument.map_or_else(|| value.to_owned(), |argument| as_typed(argument, value));
         let mut word = OsString::from(format!("--{option}="));
         word.push(value);
@@ -288,8 +286,7 @@ fn password_hash(text: &str) -> Result<PasswordHash, String> {
 }
 
 fn ip_port(text: &str) -> Result<SocketAddr, String> {
-    text.parse()
-        .map_err(|_| format!("'{text}' is not IP:PORT, such as 127.0.0.1:26379 or [::1]:26379"))
+    text.parse().map_err(|_| format!("'{text}' is not IP:PORT, such as 127.0.0.1:26379 or [::1]:26379"))
 }
 
 /// An integer option value in the range `MIN..=MAX`.
@@ -386,11 +383,7 @@ mod tests {
 
     #[test]
     fn an_empty_or_unknown_variable_counts_as_not_set() {
-        let pairs = [
-            ("CFGSERVER_NODE_ID", ""),
-            ("CFGSERVER_PORT", "tcp://10.0.0.1"),
-            ("PATH", "/bin"),
-        ];
+        let pairs = [("CFGSERVER_NODE_ID", ""), ("CFGSERVER_PORT", "tcp://10.0.0.1"), ("PATH", "/bin")];
         assert_eq!(Layer::from_environment(environment(&pairs)).unwrap(), Layer::default());
     }
 
@@ -398,10 +391,7 @@ mod tests {
     fn a_bad_variable_is_named_on_one_line() {
         let error = Layer::from_environment(environment(&[("CFGSERVER_NODE_ID", "0")])).unwrap_err();
         let text = error.to_string();
-        assert!(
-            text.starts_with("CFGSERVER_NODE_ID: ") && text.lines().count() == 1,
-            "{text}"
-        );
+        assert!(text.starts_with("CFGSERVER_NODE_ID: ") && text.lines().count() == 1, "{text}");
     }
 
     #[test]

@@ -305,10 +305,7 @@ mod tests {
     use super::*;
 
     fn argv(words: &[&str]) -> Vec<OsString> {
-        std::iter::once("cfgserver")
-            .chain(words.iter().copied())
-            .map(OsString::from)
-            .collect()
+        std::iter::once("cfgserver").chain(words.iter().copied()).map(OsString::from).collect()
     }
 
     fn refused(words: &[&str]) -> UsageError {
@@ -375,12 +372,7 @@ mod tests {
 
     #[test]
     fn help_and_version_go_to_standard_output() {
-        for words in [
-            &["--version"][..],
-            &["--help"],
-            &["serve", "--help"],
-            &["agent", "--help"],
-        ] {
+        for words in [&["--version"][..], &["--help"], &["serve", "--help"], &["agent", "--help"]] {
             let Ok(Invocation::Print(text)) = read(argv(words), []) else {
                 panic!("{words:?} refused");
             };
@@ -426,10 +418,7 @@ mod tests {
         assert_eq!(config.log_level, cfgserver_io::telemetry::LogLevel::Error);
         let wrong = ("CFGSERVER_AGENT_LOG_FORMAT", "xml".into());
         let refusal = agent(&["agent"], vec![named, wrong]).unwrap_err();
-        assert_eq!(
-            refusal,
-            "cfgserver: CFGSERVER_AGENT_LOG_FORMAT: 'xml' is not one of text, json"
-        );
+        assert_eq!(refusal, "cfgserver: CFGSERVER_AGENT_LOG_FORMAT: 'xml' is not one of text, json");
         let refusal = agent(&["agent", "--config", "/none"], vec![]).unwrap_err();
         assert!(refusal.starts_with("cfgserver: cannot read /none: "), "{refusal}");
     }
@@ -437,28 +426,17 @@ mod tests {
     #[test]
     fn options_of_the_agent_may_precede_or_follow_its_subcommand() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(
-            file.path(),
-            "nodes = [\"a:1\"]\n[hook]\ncommand = [\"x\"]\ngroups = [\"g\"]\n",
-        )
-        .unwrap();
+        std::fs::write(file.path(), "nodes = [\"a:1\"]\n[hook]\ncommand = [\"x\"]\ngroups = [\"g\"]\n").unwrap();
         let there = file.path().to_str().unwrap();
-        for words in [
-            &["agent", "status", "--config", there, "--json"][..],
-            &["agent", "--config", there, "status", "--json"],
-        ] {
+        for words in
+            [&["agent", "status", "--config", there, "--json"][..], &["agent", "--config", there, "status", "--json"]]
+        {
             let invocation = read(argv(words), []);
-            let json = matches!(
-                invocation,
-                Ok(Invocation::Agent(Some(AgentSubcommand::Status { json: true }), _))
-            );
+            let json = matches!(invocation, Ok(Invocation::Agent(Some(AgentSubcommand::Status { json: true }), _)));
             assert!(json, "{invocation:?}");
         }
         let invocation = read(argv(&["agent", "check", "--config", there]), []);
-        assert!(
-            matches!(invocation, Ok(Invocation::Agent(Some(AgentSubcommand::Check), _))),
-            "{invocation:?}"
-        );
+        assert!(matches!(invocation, Ok(Invocation::Agent(Some(AgentSubcommand::Check), _))), "{invocation:?}");
     }
 
     #[test]

@@ -17,18 +17,9 @@ const NO_DATE: &str = "\"\"";
 
 /// Paths installed by the Debian package, with descriptions, for the FILES section.
 const FILES: &[(&str, &str)] = &[
-    (
-        "/etc/cfgserver/node.toml",
-        "Configuration of the node run by cfgserver.service.",
-    ),
-    (
-        "/etc/cfgserver/agent.toml",
-        "Configuration of the agent run by cfgserver-agent.service.",
-    ),
-    (
-        "~/.config/cfgserver/client.toml",
-        "The nodes and credentials that commands use without options.",
-    ),
+    ("/etc/cfgserver/node.toml", "Configuration of the node run by cfgserver.service."),
+    ("/etc/cfgserver/agent.toml", "Configuration of the agent run by cfgserver-agent.service."),
+    ("~/.config/cfgserver/client.toml", "The nodes and credentials that commands use without options."),
     ("/var/lib/cfgserver", "The node's data directory."),
     ("/usr/share/doc/cfgserver", "The full manual."),
 ];
@@ -36,10 +27,7 @@ const FILES: &[(&str, &str)] = &[
 /// Exit codes of `serve`. Other subcommands list theirs in their help text.
 const NODE_EXIT_CODES: &[(&str, &str)] = &[
     ("0", "Clean shutdown."),
-    (
-        "1",
-        "The node cannot start, or was removed from its cluster. It must not be restarted.",
-    ),
+    ("1", "The node cannot start, or was removed from its cluster. It must not be restarted."),
     ("64", "Invalid command line."),
     ("70", "The node hit a fatal error. It can be restarted."),
 ];
@@ -65,11 +53,7 @@ fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
         let content = page(command, &names)?;
         // A renamed command keeps the page under its former name too.
         let former = command.get_aliases().map(|alias| format!("{NAME}-{alias}"));
-        pages.extend(
-            former
-                .chain([page_name(command)])
-                .map(|name| (format!("{name}.1"), content.clone())),
-        );
+        pages.extend(former.chain([page_name(command)]).map(|name| (format!("{name}.1"), content.clone())));
     }
     Ok(pages)
 }
@@ -208,19 +192,11 @@ mod tests {
         let shared = shared.filter_map(|option| option.get_long().zip(option.get_help()));
         let shared = shared.filter(|(name, _)| name.starts_with("node") || name.starts_with("tls"));
         for (name, help) in shared {
-            assert!(
-                manual.contains(&format!("`--{name}")),
-                "docs/reference/cli.md lacks --{name}"
-            );
+            assert!(manual.contains(&format!("`--{name}")), "docs/reference/cli.md lacks --{name}");
             let help = help.to_string();
-            let variables = help
-                .split([' ', ',', ']'])
-                .filter(|word| word.starts_with("CFGSERVER_"));
+            let variables = help.split([' ', ',', ']']).filter(|word| word.starts_with("CFGSERVER_"));
             for variable in variables {
-                assert!(
-                    manual.contains(&format!("`{variable}`")),
-                    "docs/reference/cli.md lacks {variable}"
-                );
+                assert!(manual.contains(&format!("`{variable}`")), "docs/reference/cli.md lacks {variable}");
             }
         }
     }
@@ -247,10 +223,7 @@ mod tests {
     fn completions_know_the_commands_and_options() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = crate::completions::script(shell);
-            assert!(
-                script.contains("check-config") && script.contains("cluster-secret-file"),
-                "{shell}"
-            );
+            assert!(script.contains("check-config") && script.contains("cluster-secret-file"), "{shell}");
         }
     }
 }

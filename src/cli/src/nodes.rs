@@ -126,9 +126,7 @@ impl<T: Args + 'static> MutationArgs<T> {
     ) -> Result<Invocation, UsageError> {
         let operator = operator(self.operator, &variables);
         let (nodes, _) = nodes(self.nodes, variables)?;
-        Ok(invocation_with_nodes(nodes, move |nodes| {
-            tool(&self.own, &operator, nodes)
-        }))
+        Ok(invocation_with_nodes(nodes, move |nodes| tool(&self.own, &operator, nodes)))
     }
 }
 
@@ -137,27 +135,17 @@ pub(super) fn nodes(mut line: NodesArgs, variables: EnvVars) -> Result<(ClusterC
     let (typed, file) = (typed_for(&line), ClientFile::find(&variables)?);
     let mut environment = PrefixedEnv::read(NODES, variables.clone())?;
     let (mut places, is_named) = places(line.node.clone(), environment.take(""))?;
-    places
-        .iter_mut()
-        .for_each(|place| place.port = line.port.unwrap_or(place.port));
+    places.iter_mut().for_each(|place| place.port = line.port.unwrap_or(place.port));
     let is_named = is_named || line.port.is_some();
     // The file's password must never go to another cluster.
     let file = file.filter(|file| !is_named || places.iter().all(|place| file.nodes.contains(place)));
     let local = client_file::local_node().filter(|_| !is_named);
     // On a node of another cluster, that node is meant.
     let is_foreign = |file: &ClientFile, local: &LocalNode| {
-        !local.peers.is_empty()
-            && !local
-                .peers
-                .iter()
-                .chain([&local.address])
-                .any(|peer| file.nodes.contains(peer))
+        !local.peers.is_empty() && !local.peers.iter().chain([&local.address]).any(|peer| file.nodes.contains(peer))
     };
     let file = file.filter(|file| !local.as_ref().is_some_and(|local| is_foreign(file, local)));
-    let (local, local_file) = local
-        .filter(|_| file.is_none())
-        .map(|local| (local.address, local.tls))
-        .unzip();
+    let (local, local_file) = local.filter(|_| file.is_none()).map(|local| (local.address, local.tls)).unzip();
     if let Some(file) = file.or(local_file.flatten()) {
         let is_set = |name| environment.take(name).is_some();
         let has_login = ["_USER", "_PASSWORD", "_PASSWORD_FILE"].into_iter().any(is_set);
@@ -179,11 +167,7 @@ pub(super) fn nodes_of_service(line: NodesArgs, variables: EnvVars) -> Result<(C
     if let Some(port) = line.port {
         places.iter_mut().for_each(|place| place.port = port);
     }
-    let nodes = ClusterClient {
-        addresses: places,
-        node_options: typed_for,
-        login,
-    };
+    let nodes = ClusterClient { addresses: places, node_options: typed_for, login };
     Ok((nodes, named || line.port.is_some()))
 }
 
@@ -317,13 +301,8 @@ impl TlsArgs {
     }
 
     fn client_if(self, needed: bool) -> Result<Option<TlsClient>, UsageError> {
-        let options = TlsOptions::checked(
-            needed,
-            self.tls_ca_cert_file,
-            self.tls_cert_file,
-            self.tls_key_file,
-            self.tls_name,
-        );
+        let options =
+            TlsOptions::checked(needed, self.tls_ca_cert_file, self.tls_cert_file, self.tls_key_file, self.tls_name);
         let options = options.map_err(UsageError::misused)?;
         let client = options.map(|options| options.client()).transpose();
         client.map_err(UsageError::cannot_start)
@@ -367,10 +346,7 @@ pub(super) fn operator(line: OperatorArgs, environment: &[(OsString, OsString)])
     let machine = rustix::system::uname();
     let name = format!("{user}@{}", machine.nodename().to_string_lossy());
     let fits = name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control);
-    Operator {
-        name: if fits { name } else { "unknown".to_owned() },
-        reason: line.reason.unwrap_or_default(),
-    }
+    Operator { name: if fits { name } else { "unknown".to_owned() }, reason: line.reason.unwrap_or_default() }
 }
 
 #[cfg(test)]
@@ -383,21 +359,13 @@ mod tests {
     #[test]
     fn the_operator_is_who_called_sudo() {
         let named = |variables: &[(&str, &str)]| {
-            let environment: Vec<_> = variables
-                .iter()
-                .map(|(name, value)| (OsString::from(name), OsString::from(value)))
-                .collect();
+            let environment: Vec<_> =
+                variables.iter().map(|(name, value)| (OsString::from(name), OsString::from(value))).collect();
             let operator = operator(OperatorArgs { reason: None }, &environment);
             operator.name.split('@').next().map(str::to_owned)
         };
-        assert_eq!(
-            named(&[("USER", "root"), ("SUDO_USER", "admin1")]),
-            Some("admin1".to_owned())
-        );
-        assert_eq!(
-            named(&[("USER", "admin2"), ("SUDO_USER", "")]),
-            Some("admin2".to_owned())
-        );
+        assert_eq!(named(&[("USER", "root"), ("SUDO_USER", "admin1")]), Some("admin1".to_owned()));
+        assert_eq!(named(&[("USER", "admin2"), ("SUDO_USER", "")]), Some("admin2".to_owned()));
         assert!(named(&[]).is_some_and(|name| name.starts_with("uid-")));
     }
 
@@ -415,10 +383,7 @@ mod tests {
             " --node n1:26379,n2:7 --node-password-file 'my file' --tls"
         );
         let import = options(&of_two, "import").unwrap();
-        assert!(
-            import.contains("n1:26379") && import.contains("password-file 'my file'"),
-            "{import}"
-        );
+        assert!(import.contains("n1:26379") && import.contains("password-file 'my file'"), "{import}");
         assert_eq!(options(&of_two, "serve"), None);
         assert_eq!(options(&["--node", "::1"], "status").unwrap(), " --node '[::1]:26379'");
     }

@@ -56,10 +56,7 @@ impl OwnEntry {
         let rules: [&dyn Fn(&HostPort) -> bool; 3] = [
             &|peer| advertise.is_some() || peer.ip() == Some(listen.ip()),
             &|peer| peer.ip().is_none() && label(&peer.host) == label(host),
-            &|peer| {
-                peer.ip()
-                    .is_some_and(|ip| leads_here(listen, (ip, peer.port).into()).unwrap_or(false))
-            },
+            &|peer| peer.ip().is_some_and(|ip| leads_here(listen, (ip, peer.port).into()).unwrap_or(false)),
         ];
         for is_own in rules {
             let matching: Vec<_> = entries.iter().filter(|(_, peer)| is_own(peer)).collect();
@@ -74,11 +71,7 @@ impl OwnEntry {
         if entries.is_empty() {
             bail!(mismatch);
         }
-        Ok(Self::OneOf(Candidates {
-            entries,
-            listen,
-            mismatch,
-        }))
+        Ok(Self::OneOf(Candidates { entries, listen, mismatch }))
     }
 }
 
@@ -131,12 +124,7 @@ mod tests {
 
     fn find(peers: &str, listen: &str, advertise: Option<&str>) -> anyhow::Result<OwnEntry> {
         let advertise = advertise.map(|address| address.parse().unwrap());
-        OwnEntry::find(
-            &peers.parse().unwrap(),
-            listen.parse().unwrap(),
-            advertise.as_ref(),
-            "Node-1",
-        )
+        OwnEntry::find(&peers.parse().unwrap(), listen.parse().unwrap(), advertise.as_ref(), "Node-1")
     }
 
     #[test]
@@ -148,20 +136,15 @@ mod tests {
             ("10.0.0.1:1,10.0.0.1:2", "0.0.0.0:26379", Some("10.0.0.1:1"), 1),
         ] {
             let found = find(peers, listen, advertise);
-            assert!(
-                matches!(found, Ok(OwnEntry::Known(own)) if own == id),
-                "{peers}: {found:?}"
-            );
+            assert!(matches!(found, Ok(OwnEntry::Known(own)) if own == id), "{peers}: {found:?}");
         }
     }
 
     #[test]
     fn options_that_no_network_can_make_right_are_refused() {
-        for (listen, advertise) in [
-            ("127.0.0.1:26379", None),
-            ("0.0.0.0:26380", None),
-            ("0.0.0.0:26379", Some("10.0.0.3:26379")),
-        ] {
+        for (listen, advertise) in
+            [("127.0.0.1:26379", None), ("0.0.0.0:26380", None), ("0.0.0.0:26379", Some("10.0.0.3:26379"))]
+        {
             assert!(find("10.0.0.1,10.0.0.2", listen, advertise).is_err(), "{listen}");
         }
     }

@@ -29,10 +29,7 @@ impl FromStr for Peers {
             let (id, address) = match entry.split_once('=') {
                 Some((id, address)) => {
                     let number = id.parse::<NodeId>().ok().filter(|id| *id > 0);
-                    (
-                        number.ok_or_else(|| format!("'{id}' is not a node id of 1 or more"))?,
-                        address,
-                    )
+                    (number.ok_or_else(|| format!("'{id}' is not a node id of 1 or more"))?, address)
                 }
                 None if has_ids => return Err(format!("'{entry}' is not ID=HOST:PORT")),
                 None => (position, entry),

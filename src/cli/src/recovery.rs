@@ -86,9 +86,7 @@ pub(crate) fn back_up(output: Option<&Path>, key: Option<&Secret>, nodes: &Clust
             .with_context(|| format!("cannot write the backup to {}", path.display()))?;
     } else {
         let mut out = io::stdout().lock();
-        out.write_all(&file)
-            .and_then(|()| out.flush())
-            .context("cannot write the backup")?;
+        out.write_all(&file).and_then(|()| out.flush()).context("cannot write the backup")?;
     }
     complain!("{}", described(&backup));
     Ok(EXIT_OK)
@@ -216,11 +214,7 @@ pub(crate) fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
 }
 
 fn warning(survivor: &Survivor) -> String {
-    let lost: Vec<String> = survivor
-        .lost
-        .iter()
-        .map(|(id, address)| format!("node {id} ({address})"))
-        .collect();
+    let lost: Vec<String> = survivor.lost.iter().map(|(id, address)| format!("node {id} ({address})")).collect();
     format!(
         "Node {} has {} and will become a single-node cluster.\nLost: {}, and any changes that only those nodes had. Never \
          restart them with their old data: two clusters would promote replicas of the same groups.\nKept: {} that may never \

@@ -112,10 +112,7 @@ impl StopSignals {
     /// Installs the signal handlers. From then on, the signals no longer terminate the process by
     /// default.
     pub(super) fn new() -> io::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
+        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
     /// Waits for a signal and returns its name. Cancel-safe.
@@ -173,14 +170,12 @@ fn run_on(
     format: LogFormat,
     program: impl Future<Output = anyhow::Result<u8>>,
 ) -> u8 {
-    let ended = telemetry::start(level.as_str(), format)
-        .map_err(anyhow::Error::from)
-        .and_then(|()| {
-            let runtime = runtime.enable_all().build()?;
-            let code = runtime.block_on(program);
-            // Do not wait for blocking tasks, which could delay the exit indefinitely.
-            runtime.shutdown_background();
-            code
-        });
+    let ended = telemetry::start(level.as_str(), format).map_err(anyhow::Error::from).and_then(|()| {
+        let runtime = runtime.enable_all().build()?;
+        let code = runtime.block_on(program);
+        // Do not wait for blocking tasks, which could delay the exit indefinitely.
+        runtime.shutdown_background();
+        code
+    });
     ended.unwrap_or_else(|fault| cannot_start(&fault))
 }

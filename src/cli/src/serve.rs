@@ -37,15 +37,8 @@ const WORKERS_MAX: usize = 4;
 pub(super) fn serve(draft: ConfigDraft) -> u8 {
     let mut runtime = runtime::Builder::new_multi_thread();
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    runtime
-        .worker_threads(workers.min(WORKERS_MAX))
-        .thread_name("cfgserver");
-    run_service(
-        &mut runtime,
-        draft.config.log_level,
-        draft.config.log_format,
-        serve_until_stopped(draft),
-    )
+    runtime.worker_threads(workers.min(WORKERS_MAX)).thread_name("cfgserver");
+    run_service(&mut runtime, draft.config.log_level, draft.config.log_format, serve_until_stopped(draft))
 }
 
 async fn serve_until_stopped(draft: ConfigDraft) -> anyhow::Result<u8> {
@@ -107,10 +100,7 @@ async fn report_ready(node: &Node) -> Infallible {
 async fn start(config: &ServeConfig, open_files: &FdBudget, store: RocksStore, ports: Ports) -> anyhow::Result<Node> {
     let incarnation = store.incarnation().to_owned();
     let parts = NodeParts {
-        config: ServeConfig {
-            limits: open_files.limits(),
-            ..config.clone()
-        },
+        config: ServeConfig { limits: open_files.limits(), ..config.clone() },
         ports,
         store: Arc::new(store),
         directory: Some(config.data_dir.clone()),

@@ -99,18 +99,13 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
     };
     let name = place("name", &line.name, redis.port())?;
     if let Some(outside) = &line.outside_address {
-        line.set.push((
-            cfgserver_model::settings::OUTSIDE.name.to_owned(),
-            format!("{name}={outside}"),
-        ));
+        line.set.push((cfgserver_model::settings::OUTSIDE.name.to_owned(), format!("{name}={outside}")));
     }
     let first = line.first.map(|first| place("first", &first, name.port)).transpose()?;
     let members = line.members.iter().map(|member| place("members", member, name.port));
     let members = members.collect::<Result<_, _>>()?;
     let mut environment = PrefixedEnv::read("CFGSERVER_RUN_", variables.clone())?;
-    let password_file = line
-        .auth_pass_file
-        .or(environment.take("AUTH_PASS_FILE").map(PathBuf::from));
+    let password_file = line.auth_pass_file.or(environment.take("AUTH_PASS_FILE").map(PathBuf::from));
     let password = environment.password(password_file.clone(), "auth-pass-file", "AUTH_PASS")?;
     let redis = match password.as_ref().filter(|_| line.auth_user.is_none()) {
         Some(password) => redis.with_password(password)?,
@@ -120,18 +115,13 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         return Err(UsageError::misused("--auth-user needs a password: --auth-pass-file"));
     }
     let (to_nodes, tls) = std::mem::take(&mut line.nodes.tls).clients(redis.uses_tls())?;
-    let from_environment = PrefixedEnv::read(NODES, variables.clone())?
-        .take("_PASSWORD_FILE")
-        .map(PathBuf::from);
+    let from_environment = PrefixedEnv::read(NODES, variables.clone())?.take("_PASSWORD_FILE").map(PathBuf::from);
     let node_password_file = line.nodes.node_password_file.clone().or(from_environment);
     let (mut nodes, _) = nodes_of_service(line.nodes, variables)?;
     nodes.login.tls = to_nodes;
     let config = RunConfig {
         group: line.group,
-        node_password: Password {
-            initial: nodes.login.password.clone(),
-            file: node_password_file,
-        },
+        node_password: Password { initial: nodes.login.password.clone(), file: node_password_file },
         nodes,
         name,
         first,
@@ -140,10 +130,7 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
         announces_hostnames: line.announce_hostnames,
         forget_after_ms: line.forget_after,
         user: line.auth_user.unwrap_or_default(),
-        password: Password {
-            initial: password.or_else(|| redis.password()),
-            file: password_file,
-        },
+        password: Password { initial: password.or_else(|| redis.password()), file: password_file },
         tls,
         primary_listen: line.primary_listen,
         connections_max: line.connections_max.get() as usize,
@@ -154,16 +141,11 @@ pub(super) fn read(mut line: RunArgs, variables: EnvVars) -> Result<Invocation, 
     Ok(Invocation::tool(move || {
         // A single thread is enough, as for Redis: every ready instance forwards clients, which spreads the load.
         let mut runtime = runtime::Builder::new_current_thread();
-        Ok(run_service(
-            &mut runtime,
-            line.log.log_level,
-            line.log.log_format,
-            async {
-                if config.primary_listen.is_some() {
-                    open_files::raise_open_files(2 * config.connections_max);
-                }
-                cfgserver_supervisor::run(&config).await
-            },
-        ))
+        Ok(run_service(&mut runtime, line.log.log_level, line.log.log_format, async {
+            if config.primary_listen.is_some() {
+                open_files::raise_open_files(2 * config.connections_max);
+            }
+            cfgserver_supervisor::run(&config).await
+        }))
     }))
 }

@@ -49,12 +49,8 @@ pub(super) fn take(layer: &mut Layer, founding: &BootstrapMode) -> anyhow::Resul
     let tls = Tls::load(files.clone())?;
     let expired = tls.expired().into_iter();
     let warnings = expired.map(|option| format!("the certificate in {option} has expired"));
-    let config = TlsConfig {
-        is_required,
-        listen: layer.tls_listen.filter(|_| !is_required),
-        to_peers: towards_peers,
-        files,
-    };
+    let config =
+        TlsConfig { is_required, listen: layer.tls_listen.filter(|_| !is_required), to_peers: towards_peers, files };
     Ok((config, warnings.collect()))
 }
 
@@ -114,24 +110,12 @@ mod tests {
             (vec!["tls-auth-clients = \"yes\""], "set tls-ca-cert-file"),
             (vec!["tls-cert-file = \"/a\""], "must be set together"),
             (vec![listen, &files, "join = \"127.0.0.1:9\""], "needs tls-peers yes"),
-            (
-                vec![listen, "listen = \"127.0.0.1:7\"", &files],
-                "must use a different port from listen",
-            ),
-            (
-                vec![listen, "proxy-listen = \"127.0.0.1:7\"", &files],
-                "must use a different port from",
-            ),
-            (
-                vec!["tls-ca-cert-file = \"/does/not/exist\""],
-                "/does/not/exist: cannot be read",
-            ),
+            (vec![listen, "listen = \"127.0.0.1:7\"", &files], "must use a different port from listen"),
+            (vec![listen, "proxy-listen = \"127.0.0.1:7\"", &files], "must use a different port from"),
+            (vec!["tls-ca-cert-file = \"/does/not/exist\""], "/does/not/exist: cannot be read"),
         ] {
             let error = checked(&lines).unwrap_err();
-            assert!(
-                error.contains(fault) && error.lines().count() == 1,
-                "{lines:?}: {error}"
-            );
+            assert!(error.contains(fault) && error.lines().count() == 1, "{lines:?}: {error}");
         }
     }
 }

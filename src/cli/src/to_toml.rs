@@ -17,13 +17,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
     let (server, client) = (tls.files.server.as_ref(), tls.files.client.as_ref());
     let (peers, join) = match &config.bootstrap {
         BootstrapMode::SingleNode => (None, None),
-        BootstrapMode::Peers(peers) => (
-            Some(Peers {
-                addresses: peers.clone(),
-                has_ids: true,
-            }),
-            None,
-        ),
+        BootstrapMode::Peers(peers) => (Some(Peers { addresses: peers.clone(), has_ids: true }), None),
         BootstrapMode::Join(seed) => (None, Some(seed)),
     };
     let lost_writes = config.lost_writes.as_ref();
@@ -46,34 +40,19 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("http-listen", config.http_listen.map(text)),
         ("data-dir", Some(path(&config.data_dir))),
         ("lost-writes-dir", lost_writes.map(|folder| path(&folder.path))),
-        (
-            "lost-writes-bytes",
-            lost_writes.map(|folder| toml_number(folder.bytes_max)),
-        ),
+        ("lost-writes-bytes", lost_writes.map(|folder| toml_number(folder.bytes_max))),
         ("peers", peers.map(text)),
         ("join", join.map(text)),
         ("advertise", Some(text(&config.advertise))),
         ("cluster-secret-file", config.cluster_secret_file.as_ref().map(path)),
-        (
-            "previous-cluster-secret-file",
-            config.previous_cluster_secret_file.as_ref().map(path),
-        ),
+        ("previous-cluster-secret-file", config.previous_cluster_secret_file.as_ref().map(path)),
         ("initial-password-file", config.initial_password_file.as_ref().map(path)),
         ("default-password-file", config.default_password_file.as_ref().map(path)),
         ("run-password-file", config.run_password_file.as_ref().map(path)),
-        (
-            "initial-admin-hash",
-            config.initial_admin_hash.as_ref().map(|hash| text(hash.as_str())),
-        ),
+        ("initial-admin-hash", config.initial_admin_hash.as_ref().map(|hash| text(hash.as_str()))),
         ("initial-maintenance", config.initial_maintenance.then(|| yes_no(true))),
-        (
-            "initial-protect-local",
-            config.initial_protect_local.then(|| yes_no(true)),
-        ),
-        (
-            "initial-defaults",
-            (!config.initial_defaults.is_empty()).then(|| text(&config.initial_defaults)),
-        ),
+        ("initial-protect-local", config.initial_protect_local.then(|| yes_no(true))),
+        ("initial-defaults", (!config.initial_defaults.is_empty()).then(|| text(&config.initial_defaults))),
         ("log-level", Some(keyword(&config.log_level))),
         ("log-format", Some(keyword(&config.log_format))),
         ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
@@ -86,19 +65,10 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("round-trip-ms", Some(toml_number(limits.round_trip.ms()))),
         ("connections-max", Some(toml_number(limits.connections_max))),
         ("connections-reserve", Some(toml_number(limits.connections_reserve))),
-        (
-            "subscriber-queue-bytes",
-            Some(toml_number(limits.subscriber_queue_bytes)),
-        ),
-        (
-            "half-frame-ms",
-            Some(toml_number(limits.partial_request_timeout.as_millis())),
-        ),
+        ("subscriber-queue-bytes", Some(toml_number(limits.subscriber_queue_bytes))),
+        ("half-frame-ms", Some(toml_number(limits.partial_request_timeout.as_millis()))),
         ("forward-ms", Some(toml_number(limits.write_timeout.as_millis()))),
-        (
-            "probe-floor-ms",
-            Some(toml_number(limits.probe_interval_min.as_millis())),
-        ),
+        ("probe-floor-ms", Some(toml_number(limits.probe_interval_min.as_millis()))),
         ("info-every-ms", Some(toml_number(limits.info_interval.as_millis()))),
         ("stall-ms", Some(toml_number(limits.stall_threshold.as_millis()))),
     ];

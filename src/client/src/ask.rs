@@ -104,9 +104,7 @@ impl ClusterClient {
             if let Some(reason) = node.login.find_auth_error(&replies, 1, node.password_option) {
                 bail!(reason);
             }
-            let reply = replies
-                .map_err(anyhow::Error::from)
-                .and_then(|mut replies| replies.pop().context("no reply"));
+            let reply = replies.map_err(anyhow::Error::from).and_then(|mut replies| replies.pop().context("no reply"));
             Ok(reply.with_context(|| format!("the node at {place}")))
         };
         Ok(answer(self.try_each(send).await??))
@@ -115,10 +113,7 @@ impl ClusterClient {
 
 /// Builds a request from its arguments.
 pub fn request(words: &[&str]) -> Vec<Bytes> {
-    words
-        .iter()
-        .map(|word| Bytes::copy_from_slice(word.as_bytes()))
-        .collect()
+    words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }
 
 fn answer(reply: Reply) -> NodeResult<Reply> {
@@ -157,12 +152,7 @@ impl NodeClient {
     async fn connect(login: &ClientCredentials, place: &HostPort, limit: Duration) -> anyhow::Result<Self> {
         let link = login.dial(place, limit).await?;
         let (place, login) = (place.clone(), login.clone());
-        Ok(Self {
-            address: place,
-            login,
-            password_option: "--node-password-file",
-            link,
-        })
+        Ok(Self { address: place, login, password_option: "--node-password-file", link })
     }
 
     async fn ask(&mut self, words: Vec<Bytes>, limit: Duration) -> anyhow::Result<Reply> {
@@ -174,10 +164,7 @@ impl NodeClient {
     /// authentication or permission reasons.
     pub async fn query_all(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> anyhow::Result<Vec<Reply>> {
         let replies = self.link.call(requests, limit).await;
-        if let Some(reason) = self
-            .login
-            .find_auth_error(&replies, requests.len(), self.password_option)
-        {
+        if let Some(reason) = self.login.find_auth_error(&replies, requests.len(), self.password_option) {
             bail!(reason);
         }
         Ok(replies?)

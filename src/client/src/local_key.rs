@@ -13,18 +13,11 @@ const FILE_BYTES_MAX: u64 = 256;
 
 /// Does nothing if the node is remote, needs no proof, or the key cannot be read. The node then refuses what needs one.
 pub(crate) async fn prove(link: &mut Link, limit: Duration) -> Result<(), LinkError> {
-    let Some((client, node)) = link
-        .ends()
-        .ok()
-        .filter(|(client, node)| is_local_connection(*client, *node))
-    else {
+    let Some((client, node)) = link.ends().ok().filter(|(client, node)| is_local_connection(*client, *node)) else {
         return Ok(());
     };
     let reply = link.call(&[request(["CFG", "LOCAL"])], limit).await?.pop();
-    let dir = reply
-        .as_ref()
-        .filter(|reply| matches!(reply, Reply::Bulk(_)))
-        .and_then(Reply::as_text);
+    let dir = reply.as_ref().filter(|reply| matches!(reply, Reply::Bulk(_))).and_then(Reply::as_text);
     if let Some(key) = dir.and_then(|dir| read(&Path::new(dir).join(LocalKey::FILE))) {
         let proof = key.proof(client, node);
         link.call(&[request(["CFG", "LOCAL", proof.as_str()])], limit).await?;

@@ -48,11 +48,7 @@ impl ClusterClient {
             typed.push_str(PROGRAM);
             let ends = |rest: &str| !rest.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '-');
             let is_it = |(command, _): &(&String, &String)| part.strip_prefix(command.as_str()).is_some_and(ends);
-            let command = self
-                .node_options
-                .iter()
-                .filter(is_it)
-                .max_by_key(|(command, _)| command.len());
+            let command = self.node_options.iter().filter(is_it).max_by_key(|(command, _)| command.len());
             let (command, options) = command.map_or(("", ""), |(command, options)| (command, options));
             let rest = &part[command.len()..];
             typed.push_str(command);
@@ -87,11 +83,7 @@ impl ClusterClient {
                 }
             }
         }
-        let advice = if is_stranger {
-            ": specify a node with --node"
-        } else {
-            ""
-        };
+        let advice = if is_stranger { ": specify a node with --node" } else { "" };
         bail!("{}{advice}", faults.join("; "))
     }
 }
@@ -132,11 +124,7 @@ impl ClientCredentials {
             }
             _ if kind.requires_auth() => format!("the node requires a password: {option}"),
             ErrorReplyKind::WrongPassword => {
-                let in_file = if option.starts_with("--node") {
-                    ", or password-file in client.toml"
-                } else {
-                    ""
-                };
+                let in_file = if option.starts_with("--node") { ", or password-file in client.toml" } else { "" };
                 format!("the node rejected user {user} or its password: {option}{in_file}")
             }
             ErrorReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
@@ -221,30 +209,18 @@ mod tests {
 
     #[test]
     fn a_command_to_type_names_the_nodes_as_it_takes_them() {
-        let typed_for = [
-            ("status", " --node a:1"),
-            ("region", " --node a:1"),
-            ("region switch", " --node a:1"),
-        ];
+        let typed_for = [("status", " --node a:1"), ("region", " --node a:1"), ("region switch", " --node a:1")];
         let typed_for = typed_for.into_iter().chain([("import", " --to a:1")]);
         let nodes = ClusterClient {
             addresses: Vec::new(),
-            node_options: typed_for
-                .map(|(command, options)| (command.to_owned(), options.to_owned()))
-                .collect(),
+            node_options: typed_for.map(|(command, options)| (command.to_owned(), options.to_owned())).collect(),
             login: ClientCredentials::default(),
         };
         for (text, typed) in [
-            (
-                "(to end it: cfgserver import --mode manage)",
-                "(to end it: cfgserver import --to a:1 --mode manage)",
-            ),
+            ("(to end it: cfgserver import --mode manage)", "(to end it: cfgserver import --to a:1 --mode manage)"),
             ("see cfgserver status", "see cfgserver status --node a:1"),
             ("cfgserver region switch nj", "cfgserver region switch --node a:1 nj"),
-            (
-                "cfgserver region, cfgserver status g",
-                "cfgserver region --node a:1, cfgserver status --node a:1 g",
-            ),
+            ("cfgserver region, cfgserver status g", "cfgserver region --node a:1, cfgserver status --node a:1 g"),
             (
                 "cfgserver serve; a cfgserver node; cfgserver statuses",
                 "cfgserver serve; a cfgserver node; cfgserver statuses",
@@ -257,10 +233,7 @@ mod tests {
 
     #[test]
     fn a_refusal_because_of_the_login_names_the_option_to_set() {
-        let login = ClientCredentials {
-            user: "watcher".to_owned(),
-            ..ClientCredentials::default()
-        };
+        let login = ClientCredentials { user: "watcher".to_owned(), ..ClientCredentials::default() };
         let explained = |refusal| login.explain_auth_error(refusal, "--to-password-file");
         assert_eq!(
             explained("NOAUTH Authentication required."),
@@ -271,10 +244,7 @@ mod tests {
         let lacking = explained("NOPERM User watcher has no permissions to run the 'cfg|groups' command");
         assert!(lacking.is_some_and(|text| text.contains("'cfg|groups'")));
         assert_eq!(explained("LOADING the node is starting"), None);
-        let without_name = ClientCredentials {
-            password: Some(Secret::new(b"secret")),
-            ..ClientCredentials::default()
-        };
+        let without_name = ClientCredentials { password: Some(Secret::new(b"secret")), ..ClientCredentials::default() };
         let text = without_name.explain_auth_error("NOAUTH Authentication required.", "--node-password-file");
         assert!(text.is_some_and(|text| text.ends_with("--node-user")));
     }

@@ -15,11 +15,7 @@ pub struct Operator {
 impl Operator {
     /// Returns the author for a change that is not sent over a connection.
     pub fn author(&self) -> Author {
-        Author {
-            operator: self.name.as_str().into(),
-            reason: self.reason.as_str().into(),
-            ..Author::default()
-        }
+        Author { operator: self.name.as_str().into(), reason: self.reason.as_str().into(), ..Author::default() }
     }
 
     /// Sends CFG BY on a connection, before the first change. Older nodes reject the command but

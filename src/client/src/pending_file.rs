@@ -53,11 +53,7 @@ impl PendingFile {
     /// Writes `bytes` beside `file`, with the mode and owner of `file`, or of `model` if `file` does not exist. If
     /// `file` is a symbolic link, its target will be replaced.
     pub fn write(file: &Path, bytes: &[u8], model: &Path) -> io::Result<Self> {
-        Self::create(
-            resolve(file)?,
-            bytes,
-            fs::metadata(file).or_else(|_| fs::metadata(model)).ok(),
-        )
+        Self::create(resolve(file)?, bytes, fs::metadata(file).or_else(|_| fs::metadata(model)).ok())
     }
 
     /// Like [`Self::write`], for a file that only this user may read. It follows no link, which another account may have planted.
@@ -79,11 +75,7 @@ impl PendingFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut new = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&pending.path)?;
+        let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&pending.path)?;
         let data = new.metadata()?;
         pending.identity = (data.dev(), data.ino());
         new.write_all(bytes)?;

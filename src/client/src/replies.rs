@@ -37,10 +37,7 @@ pub fn check_server_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
         reply if *reply == errors::arity(&word.to_ascii_lowercase()) => Ok(()),
         Reply::Error(text)
             if word == SENTINEL_PROBE_COMMAND
-                || matches!(
-                    ErrorReplyKind::of(text),
-                    ErrorReplyKind::TooManyClients | ErrorReplyKind::Loading
-                ) =>
+                || matches!(ErrorReplyKind::of(text), ErrorReplyKind::TooManyClients | ErrorReplyKind::Loading) =>
         {
             Err(classify_error(text))
         }
@@ -93,10 +90,7 @@ impl<'a> Info<'a> {
     pub fn parse(reply: &'a Reply) -> Result<Self, ReplyError> {
         match reply {
             Reply::Error(text) => Err(classify_error(text)),
-            _ => reply
-                .as_text()
-                .map(Self)
-                .ok_or(ReplyError::Malformed("the reply to INFO is not text")),
+            _ => reply.as_text().map(Self).ok_or(ReplyError::Malformed("the reply to INFO is not text")),
         }
     }
 

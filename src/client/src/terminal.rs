@@ -40,11 +40,7 @@ pub fn say(text: &str) {
 /// operators may contain any.
 pub fn say_sanitized(text: &str) {
     let shown = |letter: char| {
-        if letter.is_control() && letter != '\n' {
-            ' '
-        } else {
-            letter
-        }
+        if letter.is_control() && letter != '\n' { ' ' } else { letter }
     };
     let text: String = text.chars().map(shown).collect();
     say(&text);

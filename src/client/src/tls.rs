@@ -37,11 +37,7 @@ impl TlsOptions {
     ) -> Result<Option<Self>, &'static str> {
         let certificate = certificate_pair(certificate, key)?;
         match (tls, ca) {
-            (true, Some(ca)) => Ok(Some(Self {
-                ca,
-                certificate,
-                name: name.unwrap_or_default(),
-            })),
+            (true, Some(ca)) => Ok(Some(Self { ca, certificate, name: name.unwrap_or_default() })),
             (true, None) => Err("tls needs tls-ca-cert-file (the trusted CAs)"),
             (false, None) if certificate.is_none() && name.is_none() => Ok(None),
             (false, _) => Err("the certificate options require tls"),
@@ -49,11 +45,7 @@ impl TlsOptions {
     }
 
     pub fn client(&self) -> Result<TlsClient, TlsFileError> {
-        let files = TlsFiles {
-            client: self.certificate.clone(),
-            ca: Some(self.ca.clone()),
-            ..TlsFiles::default()
-        };
+        let files = TlsFiles { client: self.certificate.clone(), ca: Some(self.ca.clone()), ..TlsFiles::default() };
         Ok(TlsClient::new(Tls::load(files)?, &self.name))
     }
 }

@@ -93,17 +93,8 @@ fn outdated_line(lost: &SupersededWrites) -> String {
     if lost.is_unknown {
         return format!("writes may have been lost: {}", lost.fault);
     }
-    let (
-        writes,
-        SupersededWrites {
-            keeper, file, fault, ..
-        },
-    ) = (count(lost.writes, "write"), lost);
-    let fault = if fault.is_empty() {
-        String::new()
-    } else {
-        format!("; incomplete: {fault}")
-    };
+    let (writes, SupersededWrites { keeper, file, fault, .. }) = (count(lost.writes, "write"), lost);
+    let fault = if fault.is_empty() { String::new() } else { format!("; incomplete: {fault}") };
     format!("{writes} lost in conflicts against the other region, saved by keeper {keeper} in {file}{fault}")
 }
 
@@ -120,21 +111,16 @@ async fn saved(nodes: &ClusterClient, report: &Value) -> anyhow::Result<Option<V
     let (Some(group), Some(file)) = (report["group"].as_str(), report["file"].as_str()) else {
         return Ok(None);
     };
-    let place = report["node-address"]
-        .as_str()
-        .context("the node that saved them has left the cluster")?;
+    let place = report["node-address"].as_str().context("the node that saved them has left the cluster")?;
     let place: HostPort = place.parse().context("the node that saved them has no address")?;
     let mut node = NodeClient::connect_only(&nodes.login, &place).await?;
     let mut commands = Vec::new();
     loop {
         let offset = commands.len().to_string();
         let reply = node.call(request(["CFG", "LOST", group, file, &offset])).await;
-        match reply.with_context(|| {
-            format!(
-                "the writes are saved on {}, where root can run this command",
-                place.host
-            )
-        })? {
+        match reply
+            .with_context(|| format!("the writes are saved on {}, where root can run this command", place.host))?
+        {
             Ok(part) if part.is_empty() => return Ok(Some(commands)),
             Ok(part) => commands.extend_from_slice(&part),
             Err(refusal) => bail!("the node at {place}: {}", strip_error_code(&refusal)),
@@ -151,10 +137,9 @@ async fn commands(nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8
     };
     let Some(commands) = saved(nodes, last).await? else {
         match last["keeper"].as_str().zip(last["keeper-file"].as_str()) {
-            Some((keeper, file)) => complain!(
-                "cfgserver: {}; keeper {keeper} saved the commands on its host, in {file}",
-                loss(last)
-            ),
+            Some((keeper, file)) => {
+                complain!("cfgserver: {}; keeper {keeper} saved the commands on its host, in {file}", loss(last))
+            }
             None => complain!("cfgserver: {}; no commands were saved", loss(last)),
         }
         return Ok(EXIT_FAILED);
@@ -196,21 +181,14 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
         let (date, time) = Timestamp(report["at"].as_u64().unwrap_or_default()).date_and_time();
         let text = |name: &str| report[name].as_str().unwrap_or("?").to_owned();
         let (group, instance, primary) = (text("group"), text("instance"), text("primary"));
-        let saved_on = report["node"]
-            .as_u64()
-            .map_or_else(String::new, |node| format!(", saved on node {node}"));
+        let saved_on = report["node"].as_u64().map_or_else(String::new, |node| format!(", saved on node {node}"));
         let kept = report["keeper"].as_str().zip(report["keeper-file"].as_str());
-        let kept = kept.map_or_else(String::new, |(keeper, file)| {
-            format!(", saved by keeper {keeper} in {file}")
-        });
+        let kept = kept.map_or_else(String::new, |(keeper, file)| format!(", saved by keeper {keeper} in {file}"));
         let instances = match instance == primary {
             true => instance,
             false => format!("{instance} -> {primary}"),
         };
-        say_wrapped(&format!(
-            "{date} {time}  {group}: {instances}: {}{saved_on}{kept}\n",
-            loss(report)
-        ));
+        say_wrapped(&format!("{date} {time}  {group}: {instances}: {}{saved_on}{kept}\n", loss(report)));
         if options.group.is_none() {
             continue;
         }
@@ -237,10 +215,7 @@ fn loss(report: &Value) -> String {
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
     let loss = counted.map_or_else(
-        || WriteLoss::Unknown {
-            why: report["unknown"].as_str().unwrap_or("?").into(),
-            bytes_max: number("bytes-max"),
-        },
+        || WriteLoss::Unknown { why: report["unknown"].as_str().unwrap_or("?").into(), bytes_max: number("bytes-max") },
         WriteLoss::Counted,
     );
     format_loss_with_verdict(&loss, serde_json::from_value(report["confirmed"].clone()).ok())

@@ -74,11 +74,7 @@ pub(crate) struct Change<'a> {
 
 impl ChangeOptions {
     pub(crate) fn begin<'a>(&'a self, operator: &'a Operator, nodes: &'a ClusterClient) -> Change<'a> {
-        Change {
-            options: self,
-            operator,
-            nodes,
-        }
+        Change { options: self, operator, nodes }
     }
 }
 

@@ -82,10 +82,7 @@ fn settable() -> String {
             false => format!("{} (also called {})", row.kind, row.wire_name),
         }),
     ];
-    let rows: Vec<&RedisSetting> = redis_settings::TABLE
-        .iter()
-        .chain(redis_settings::CLUSTER_TABLE)
-        .collect();
+    let rows: Vec<&RedisSetting> = redis_settings::TABLE.iter().chain(redis_settings::CLUSTER_TABLE).collect();
     table(columns, &rows, PlanDetail::Full, usize::MAX, "", 0)
 }
 
@@ -109,22 +106,13 @@ pub fn show(config: &FleetConfig) -> String {
             false => String::new(),
         }),
         ("VALUE", ColumnAlign::Left, &|(_, _, value)| value.value.clone()),
-        ("INSTANCES", ColumnAlign::Right, &|(_, _, value)| {
-            value.instances.to_string()
-        }),
+        ("INSTANCES", ColumnAlign::Right, &|(_, _, value)| value.instances.to_string()),
         ("WHERE", ColumnAlign::Left, &|(_, is_first, value)| match is_first {
             true => String::new(),
             false => places(value),
         }),
     ];
-    let mut text = table(
-        columns,
-        &values.collect::<Vec<_>>(),
-        PlanDetail::Full,
-        usize::MAX,
-        "",
-        0,
-    );
+    let mut text = table(columns, &values.collect::<Vec<_>>(), PlanDetail::Full, usize::MAX, "", 0);
     text.push_str(&format!(
         "{} the same on all {}; port, dir and other per-instance settings are ignored.\n",
         count_are(config.same, "setting"),
@@ -142,10 +130,7 @@ fn places(value: &ValueRow) -> String {
         let group = places.first().map(|place| place.group.to_string());
         format!("{} ({})", addresses.join(" "), group.unwrap_or_default())
     };
-    let groups: Vec<String> = shown
-        .chunk_by(|one, other| one.group == other.group)
-        .map(group)
-        .collect();
+    let groups: Vec<String> = shown.chunk_by(|one, other| one.group == other.group).map(group).collect();
     let rest = value.instances.saturating_sub(shown.len() as u64);
     let more = unless_zero(rest, |rest| format!(" and {rest} more (--json)"));
     format!("{}{more}", groups.join(", "))
@@ -164,19 +149,12 @@ mod tests {
             address: address.parse().unwrap(),
             group: GroupName::new(group).unwrap(),
         };
-        ValueRow {
-            value: text.to_owned(),
-            instances,
-            places: places.iter().map(place).collect(),
-        }
+        ValueRow { value: text.to_owned(), instances, places: places.iter().map(place).collect() }
     }
 
     #[test]
     fn the_rarer_values_have_their_instances() {
-        let two = [
-            ("10.1.0.4:6407", "sigma-server067"),
-            ("10.2.0.4:6407", "sigma-server067"),
-        ];
+        let two = [("10.1.0.4:6407", "sigma-server067"), ("10.2.0.4:6407", "sigma-server067")];
         let settings = vec![
             SettingRow {
                 name: "maxmemory".to_owned(),
@@ -184,18 +162,10 @@ mod tests {
             },
             SettingRow {
                 name: "save".to_owned(),
-                values: vec![
-                    value("3600 1 300 100", 399, &[]),
-                    value("(empty)", 1, &[("10.1.0.9:6411", "orders-17")]),
-                ],
+                values: vec![value("3600 1 300 100", 399, &[]), value("(empty)", 1, &[("10.1.0.9:6411", "orders-17")])],
             },
         ];
-        let config = FleetConfig {
-            instances: 400,
-            same: 212,
-            settings,
-            ..FleetConfig::default()
-        };
+        let config = FleetConfig { instances: 400, same: 212, settings, ..FleetConfig::default() };
         let expected = "\
 SETTING    VALUE           INSTANCES  WHERE
 maxmemory  12800mb               398
@@ -217,26 +187,15 @@ save       3600 1 300 100        399
                 assert!(line.contains(part), "{line}: {part}");
             }
         }
-        assert_eq!(
-            text.lines().count(),
-            redis_settings::TABLE.len() + redis_settings::CLUSTER_TABLE.len() + 1
-        );
+        assert_eq!(text.lines().count(), redis_settings::TABLE.len() + redis_settings::CLUSTER_TABLE.len() + 1);
         let manual = include_str!("../../../docs/operations/redis-configuration.md");
-        assert!(
-            manual.contains("cfgserver redis-config --list"),
-            "the manual leads to the list"
-        );
+        assert!(manual.contains("cfgserver redis-config --list"), "the manual leads to the list");
     }
 
     #[test]
     fn many_instances_are_counted() {
-        let all = [
-            ("10.1.0.1:1", "a"),
-            ("10.1.0.1:2", "b"),
-            ("10.1.0.1:3", "b"),
-            ("10.1.0.1:4", "b"),
-            ("10.1.0.1:5", "c"),
-        ];
+        let all =
+            [("10.1.0.1:1", "a"), ("10.1.0.1:2", "b"), ("10.1.0.1:3", "b"), ("10.1.0.1:4", "b"), ("10.1.0.1:5", "c")];
         assert_eq!(
             places(&value("x", 90, &all)),
             "10.1.0.1:1 (a), 10.1.0.1:2 10.1.0.1:3 10.1.0.1:4 (b) and 86 more (--json)"

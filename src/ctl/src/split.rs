@@ -77,17 +77,10 @@ fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String,
     let given = &options.instances;
     if !given.is_empty() && !given.len().is_multiple_of(new) {
         let given = given.len();
-        return Err(format!(
-            "{} cannot be divided evenly among {new} new groups",
-            count(given as u64, "instance")
-        ));
+        return Err(format!("{} cannot be divided evenly among {new} new groups", count(given as u64, "instance")));
     }
     let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_existing));
-    let how = if is_known {
-        "replacing their current lines"
-    } else {
-        "after the existing ones"
-    };
+    let how = if is_known { "replacing their current lines" } else { "after the existing ones" };
     let mut text = format!("# Add these servers to [pools.{pool}], {how}. Then: cfgserver plan FILE\n");
     let mut place = 0;
     for server in servers {

@@ -51,11 +51,6 @@ pub struct ProbeSettings {
 
 impl Default for ProbeSettings {
     fn default() -> Self {
-        Self {
-            min_interval_ms: 50,
-            info_every_ms: 10_000,
-            stall_ms: 500,
-            probing: Probing::All,
-        }
+        Self { min_interval_ms: 50, info_every_ms: 10_000, stall_ms: 500, probing: Probing::All }
     }
 }

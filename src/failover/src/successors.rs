@@ -58,15 +58,7 @@ pub fn compare(group: &Group, seen: &BTreeMap<Address, Sighting>, setups: &Insta
     for address in group.successors() {
         if let (Some(primary), Some(next)) = (side(group.primary), side(address)) {
             for (topic, row) in ROWS {
-                found.extend(row(&Pair {
-                    group,
-                    seen,
-                    setups,
-                    address,
-                    topic,
-                    primary,
-                    next,
-                }));
+                found.extend(row(&Pair { group, seen, setups, address, topic, primary, next }));
             }
         }
     }
@@ -91,19 +83,11 @@ struct Pair<'a> {
 
 impl Pair<'_> {
     fn note(&self, text: String) -> Difference {
-        Difference {
-            successor: self.address,
-            topic: self.topic,
-            harm: None,
-            text,
-        }
+        Difference { successor: self.address, topic: self.topic, harm: None, text }
     }
 
     fn problem(&self, harm: Harm, text: String) -> Difference {
-        Difference {
-            harm: Some(harm),
-            ..self.note(text)
-        }
+        Difference { harm: Some(harm), ..self.note(text) }
     }
 
     /// Releases differ in their bundled modules, and in how they list the same rights.
@@ -131,12 +115,8 @@ fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
         let own = pair.next.info.memory.limit;
         let primary = pair.primary.info.memory.limit;
         let is_lower = own > 0 && (primary == 0 || own < primary);
-        return is_lower.then(|| {
-            pair.note(format!(
-                "has a maxmemory of {}, which is less than the primary has",
-                data_size(own)
-            ))
-        });
+        return is_lower
+            .then(|| pair.note(format!("has a maxmemory of {}, which is less than the primary has", data_size(own))));
     };
     let text = match risk {
         PromotionRisk::Memory { .. } if can_evict(pair.next.info) => {
@@ -171,11 +151,8 @@ fn eviction_policy(pair: &Pair<'_>) -> Option<Difference> {
     if next.memory.limit == 0 || evicted(next) == evicted(primary) {
         return None;
     }
-    let text = format!(
-        "has a maxmemory-policy that evicts {}, and the primary's evicts {}",
-        evicted(next),
-        evicted(primary)
-    );
+    let text =
+        format!("has a maxmemory-policy that evicts {}, and the primary's evicts {}", evicted(next), evicted(primary));
     let needs_eviction = primary.memory.evicts && (is_full(primary.memory) || primary.evicted_keys > 0);
     if needs_eviction && !can_evict(next) {
         let text =
@@ -192,10 +169,7 @@ fn max_clients(pair: &Pair<'_>) -> Option<Difference> {
         return None;
     }
     if primary.clients < own {
-        return Some(pair.note(format!(
-            "has maxclients {own}, and the primary {}",
-            primary.capacity.clients_max
-        )));
+        return Some(pair.note(format!("has maxclients {own}, and the primary {}", primary.capacity.clients_max)));
     }
     let text = format!(
         "has maxclients {own}, so after a failover it would refuse some of the primary's {}. Raise its maxclients",
@@ -223,11 +197,7 @@ fn databases(pair: &Pair<'_>) -> Option<Difference> {
 fn modules(pair: &Pair<'_>) -> Option<Difference> {
     let own = &pair.next.info.capacity.modules;
     let wanted = &pair.primary.info.capacity.modules;
-    let missing: Vec<&str> = wanted
-        .iter()
-        .filter(|name| !own.contains(name))
-        .map(String::as_str)
-        .collect();
+    let missing: Vec<&str> = wanted.iter().filter(|name| !own.contains(name)).map(String::as_str).collect();
     if missing.is_empty() {
         return None;
     }
@@ -263,12 +233,7 @@ fn min_replicas(pair: &Pair<'_>) -> Option<Difference> {
     }
     // INFO shows only that there is a minimum.
     let needed = pair.next.setup.min_replicas.unwrap_or(1).max(1);
-    let left = pair
-        .group
-        .replicas()
-        .filter(|(_, member)| member.quarantine.is_none())
-        .count() as u64
-        - 1;
+    let left = pair.group.replicas().filter(|(_, member)| member.quarantine.is_none()).count() as u64 - 1;
     if needed <= left {
         return None;
     }
@@ -293,10 +258,7 @@ fn passwords(pair: &Pair<'_>) -> Option<Difference> {
         return Some(pair.problem(Harm::LacksUsers, text));
     }
     let own = pair.next.setup.users.as_ref()?;
-    let users: Vec<String> = own
-        .missing_from(pair.primary.setup.users.as_ref()?)
-        .map(str::to_owned)
-        .collect();
+    let users: Vec<String> = own.missing_from(pair.primary.setup.users.as_ref()?).map(str::to_owned).collect();
     if users.is_empty() {
         return None;
     }
@@ -311,10 +273,7 @@ fn rights(pair: &Pair<'_>) -> Option<Difference> {
         return None;
     }
     let own = pair.next.setup.users.as_ref()?;
-    let users: Vec<String> = own
-        .with_fewer_rights(pair.primary.setup.users.as_ref()?)
-        .map(str::to_owned)
-        .collect();
+    let users: Vec<String> = own.with_fewer_rights(pair.primary.setup.users.as_ref()?).map(str::to_owned).collect();
     if users.is_empty() {
         return None;
     }

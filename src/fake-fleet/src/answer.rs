@@ -30,11 +30,7 @@ type FakeCommandHandler = fn(&mut FleetServer, &FakeSession, &[Bytes], Instant) 
 
 impl FakeSession {
     pub(super) fn new(index: usize, id: u64) -> Self {
-        Self {
-            index,
-            id,
-            queued: None,
-        }
+        Self { index, id, queued: None }
     }
 }
 
@@ -173,11 +169,7 @@ fn publish(server: &mut FleetServer, index: usize, arguments: &[Bytes]) -> Reply
     let [channel, text] = arguments else {
         return Reply::error("ERR wrong number of arguments for 'publish' command");
     };
-    let message = Reply::Array(vec![
-        Reply::bulk("message"),
-        Reply::Bulk(channel.clone()),
-        Reply::Bulk(text.clone()),
-    ]);
+    let message = Reply::Array(vec![Reply::bulk("message"), Reply::Bulk(channel.clone()), Reply::Bulk(text.clone())]);
     let mut bytes = BytesMut::new();
     encode(&message, Protocol::Resp2, &mut bytes);
     let bytes = bytes.freeze();
@@ -242,9 +234,7 @@ pub(super) fn config(server: &mut FleetServer, index: usize, arguments: &[Bytes]
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
     match (arguments.first().map(uppercase_arg).as_deref(), arguments) {
         (Some("GET"), [_, pattern]) => {
-            let matching = SETTINGS
-                .iter()
-                .filter(|(name, _)| glob_matches(pattern, name.as_bytes()));
+            let matching = SETTINGS.iter().filter(|(name, _)| glob_matches(pattern, name.as_bytes()));
             let pair = |(name, usual): &(&str, &str)| {
                 let value = instance.settings.get(*name).map_or(*usual, String::as_str);
                 Reply::bulks([*name, value])
@@ -279,9 +269,7 @@ pub(super) fn client(server: &mut FleetServer, session: &FakeSession, arguments:
             }
             Reply::OK
         }
-        Some("GETNAME") => clients
-            .get(&session.id)
-            .map_or(Reply::Null, |client| Reply::bulk(&client.name)),
+        Some("GETNAME") => clients.get(&session.id).map_or(Reply::Null, |client| Reply::bulk(&client.name)),
         Some("ID") => number(session.id),
         Some("LIST") => {
             let lines = clients.iter().map(|(id, client)| line(*id, client, now));
@@ -345,11 +333,7 @@ mod tests {
                 sessions.push(FakeSession::new(index, id));
                 outboxes.push(outbox);
             }
-            Self {
-                server,
-                sessions,
-                outboxes,
-            }
+            Self { server, sessions, outboxes }
         }
 
         fn call(&mut self, session: usize, line: &str) -> Reply {
@@ -408,10 +392,7 @@ mod tests {
         let (_, mut outbox) = connections.server.add_client(0, "127.0.0.1:2".to_owned(), NOW);
         assert_eq!(connections.call(0, "CLIENT KILL TYPE pubsub"), Reply::Integer(0));
         assert_eq!(connections.call(0, "CLIENT KILL TYPE normal"), Reply::Integer(1));
-        assert_eq!(
-            outbox.try_recv(),
-            Err(tokio::sync::mpsc::error::TryRecvError::Disconnected)
-        );
+        assert_eq!(outbox.try_recv(), Err(tokio::sync::mpsc::error::TryRecvError::Disconnected));
         assert_eq!(connections.server.connected(), 2);
     }
 }

@@ -72,9 +72,7 @@ fn nodes(fleet: &FleetState, all: Range<usize>, own: usize) -> String {
     for index in all.clone() {
         let (node, shard) = (&fleet.instances[index], (index - all.start) / members);
         let myself = if index == own { "myself," } else { "" };
-        let (role, primary) = node
-            .primary
-            .map_or(("master", "-".to_owned()), |its| ("slave", id(its)));
+        let (role, primary) = node.primary.map_or(("master", "-".to_owned()), |its| ("slave", id(its)));
         let (fail, link) = match node.process {
             ProcessState::Running => ("", "connected"),
             ProcessState::Hung | ProcessState::Killed => (",fail", "disconnected"),
@@ -82,11 +80,7 @@ fn nodes(fleet: &FleetState, all: Range<usize>, own: usize) -> String {
         let (address, epoch) = (node.address, node.epoch);
         let bus_port = address.port.saturating_add(10_000);
         // Writing to a string does not fail.
-        _ = write!(
-            text,
-            "{} {address}@{bus_port} {myself}{role}{fail} {primary} 0 0 {epoch} {link}",
-            id(address)
-        );
+        _ = write!(text, "{} {address}@{bus_port} {myself}{role}{fail} {primary} 0 0 {epoch} {link}", id(address));
         if node.is_primary() {
             _ = write!(text, " {}-{}", first_slot(shard), first_slot(shard + 1) - 1);
         }
@@ -111,15 +105,9 @@ mod tests {
         assert!(matches!(ask(6, "failover"), Reply::Error(_)));
         assert_eq!(ask(7, "failover"), Reply::OK);
         let view = parse_cluster_nodes(ask(7, "nodes").as_text().unwrap()).unwrap();
-        assert_eq!(
-            (view.own.slots.to_string(), view.others.len()),
-            ("0-5460".to_owned(), 5)
-        );
-        let epochs = [0, 11].map(|index| {
-            parse_cluster_info(ask(index, "info").as_text().unwrap())
-                .unwrap()
-                .current_epoch
-        });
+        assert_eq!((view.own.slots.to_string(), view.others.len()), ("0-5460".to_owned(), 5));
+        let epochs =
+            [0, 11].map(|index| parse_cluster_info(ask(index, "info").as_text().unwrap()).unwrap().current_epoch);
         assert_eq!(epochs, [0, 1]);
     }
 }

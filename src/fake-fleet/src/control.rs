@@ -37,9 +37,7 @@ const HELP: &[&str] = &[
 pub(super) async fn listen(shared: ListenerState, listener: Listener) {
     loop {
         if let Ok((stream, _)) = listener.accept().await {
-            shared
-                .tasks
-                .spawn_until_stopped("fleet-control", serve(shared.clone(), stream));
+            shared.tasks.spawn_until_stopped("fleet-control", serve(shared.clone(), stream));
         }
     }
 }
@@ -179,9 +177,7 @@ mod tests {
     fn number(reply: &Reply, name: &str) -> i64 {
         let Reply::Map(pairs) = reply else { panic!("{reply:?}") };
         let found = pairs.iter().find(|(key, _)| *key == Reply::bulk(name));
-        let Some((_, Reply::Integer(number))) = found else {
-            panic!("{name} in {reply:?}")
-        };
+        let Some((_, Reply::Integer(number))) = found else { panic!("{name} in {reply:?}") };
         *number
     }
 

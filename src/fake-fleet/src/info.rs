@@ -33,10 +33,7 @@ pub(super) fn info(fleet: &mut FleetState, index: usize, clients: usize, now: In
     _ = write!(text, "connected_slaves:{}\r\n", replicas.len());
     for (number, Address { ip, port }) in replicas.iter().enumerate() {
         let offset = instance.data.offset;
-        _ = write!(
-            text,
-            "slave{number}:ip={ip},port={port},state=online,offset={offset},lag=0\r\n"
-        );
+        _ = write!(text, "slave{number}:ip={ip},port={port},state=online,offset={offset},lag=0\r\n");
     }
     let data = &instance.data;
     _ = write!(
@@ -58,11 +55,7 @@ pub(super) fn info(fleet: &mut FleetState, index: usize, clients: usize, now: In
 }
 
 fn replica_lines(text: &mut String, instance: &FakeInstance, primary: Address, now: Instant) {
-    let status = if instance.link_down_since.is_none() {
-        "up"
-    } else {
-        "down"
-    };
+    let status = if instance.link_down_since.is_none() { "up" } else { "down" };
     _ = write!(
         text,
         "role:slave\r\nmaster_host:{}\r\nmaster_port:{}\r\nmaster_link_status:{status}\r\n\
@@ -84,19 +77,11 @@ pub(super) fn role(fleet: &mut FleetState, index: usize, now: Instant) -> Reply 
     let offset = i64::try_from(instance.data.offset).unwrap_or(i64::MAX);
     let Some(primary) = instance.primary else {
         let replica = |one: &FakeInstance| {
-            let texts = [
-                one.address.ip.to_string(),
-                one.address.port.to_string(),
-                offset.to_string(),
-            ];
+            let texts = [one.address.ip.to_string(), one.address.port.to_string(), offset.to_string()];
             Reply::Array(Reply::bulks(texts))
         };
         let replicas = fleet.replicas_of(index).map(replica).collect();
-        return Reply::Array(vec![
-            Reply::bulk("master"),
-            Reply::Integer(offset),
-            Reply::Array(replicas),
-        ]);
+        return Reply::Array(vec![Reply::bulk("master"), Reply::Integer(offset), Reply::Array(replicas)]);
     };
     let is_linked = instance.link_down_since.is_none();
     let state = if is_linked { "connected" } else { "connect" };
@@ -127,10 +112,7 @@ mod tests {
         let primary = parse_info(info(&mut fleet, 0, 1, NOW).as_bytes()).unwrap();
         assert_eq!(primary.role, Role::Primary);
         assert_eq!(primary.replicas.len(), 2);
-        assert_eq!(
-            (primary.keys, primary.primary_offset, primary.uptime_s),
-            (1_000, 1_000, 5)
-        );
+        assert_eq!((primary.keys, primary.primary_offset, primary.uptime_s), (1_000, 1_000, 5));
         let replica = parse_info(info(&mut fleet, 1, 1, NOW).as_bytes()).unwrap();
         assert_eq!(replica.role, Role::Replica);
         assert_eq!(replica.primary, Some(fleet.instances[0].address));

@@ -113,11 +113,7 @@ impl FakeFleetLayout {
     pub fn monitor_lines(&self, quorum: u32) -> String {
         if let Some(shards) = self.shards {
             let section = |first| {
-                format!(
-                    "[redis-clusters.\"{}\"]\nseeds = [\"{}\"]\n",
-                    self.name(first),
-                    self.address(first, 0)
-                )
+                format!("[redis-clusters.\"{}\"]\nseeds = [\"{}\"]\n", self.name(first), self.address(first, 0))
             };
             return self.group_numbers().step_by(shards as usize).map(section).collect();
         }
@@ -176,16 +172,10 @@ pub(super) mod tests {
         beyond.first_group = 1;
         refused(beyond, "number 64000, and the largest possible number is 63999");
         refused(layout(1, 156), "with network 100 a group can have at most 155 replicas");
-        let named = |prefix: &str| FakeFleetLayout {
-            prefix: prefix.to_owned(),
-            ..layout(1, 1)
-        };
+        let named = |prefix: &str| FakeFleetLayout { prefix: prefix.to_owned(), ..layout(1, 1) };
         refused(named(""), "the prefix must be");
         refused(named("a b"), "the prefix must be");
-        let without_port = FakeFleetLayout {
-            port: 0,
-            ..layout(1, 1)
-        };
+        let without_port = FakeFleetLayout { port: 0, ..layout(1, 1) };
         refused(without_port, "the port must be");
     }
 

@@ -192,9 +192,7 @@ impl FleetServer {
         Self {
             fleet,
             clients: std::iter::repeat_with(BTreeMap::new).take(count).collect(),
-            processes: std::iter::repeat_with(|| watch::Sender::new(ProcessState::Running))
-                .take(count)
-                .collect(),
+            processes: std::iter::repeat_with(|| watch::Sender::new(ProcessState::Running)).take(count).collect(),
             external_links: BTreeSet::new(),
             counters: FakeFleetCounters::default(),
             extra_info: String::new(),

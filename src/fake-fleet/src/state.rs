@@ -80,12 +80,7 @@ impl FleetState {
             }
         }
         let indices = instances.iter().enumerate().map(|(index, one)| (one.address, index));
-        Self {
-            indices: indices.collect(),
-            layout,
-            instances,
-            new_id,
-        }
+        Self { indices: indices.collect(), layout, instances, new_id }
     }
 
     /// The replicas that are in sync with an instance.
@@ -198,9 +193,7 @@ impl FleetState {
             since => since,
         };
         // A replica in sync has the data of its source, even if the source has lost all data.
-        let data = source
-            .filter(|_| unlinked_since.is_none() && reachable)
-            .map(|source| source.data.clone());
+        let data = source.filter(|_| unlinked_since.is_none() && reachable).map(|source| source.data.clone());
         let instance = &mut self.instances[index];
         instance.link_down_since = unlinked_since;
         if let Some(data) = data {
@@ -295,21 +288,11 @@ impl FakeDataset {
     const OFFSET: u64 = 1_000;
 
     pub(super) fn filled(replid: Arc<str>) -> Self {
-        Self {
-            replid,
-            replid2: None,
-            offset: Self::OFFSET,
-            second_offset: -1,
-            keys: Self::KEYS,
-        }
+        Self { replid, replid2: None, offset: Self::OFFSET, second_offset: -1, keys: Self::KEYS }
     }
 
     pub(super) fn empty(replid: Arc<str>) -> Self {
-        Self {
-            offset: 0,
-            keys: 0,
-            ..Self::filled(replid)
-        }
+        Self { offset: 0, keys: 0, ..Self::filled(replid) }
     }
 
     /// Begins a new replication history with the same data.

@@ -37,10 +37,8 @@ pub(super) fn psync(server: &mut FleetServer, index: usize, client: u64, argumen
         return Reply::error("ERR wrong number of arguments for 'psync' command");
     };
     let from: Option<u64> = std::str::from_utf8(from).ok().and_then(|from| from.parse().ok());
-    let is_own = [Some(&data.replid), data.replid2.as_ref()]
-        .into_iter()
-        .flatten()
-        .any(|own| own.as_bytes() == id.as_ref());
+    let is_own =
+        [Some(&data.replid), data.replid2.as_ref()].into_iter().flatten().any(|own| own.as_bytes() == id.as_ref());
     let Some(from) = from.filter(|from| is_own && (1..=next).contains(from)) else {
         return Reply::error("NOMASTERLINK A simulated instance has no data to copy");
     };
@@ -63,9 +61,7 @@ pub(super) async fn run(shared: ListenerState) {
                 continue;
             };
             if server.external_links.insert((index, primary)) {
-                shared
-                    .tasks
-                    .spawn_until_stopped("fleet-replica", follow(shared.clone(), index, primary));
+                shared.tasks.spawn_until_stopped("fleet-replica", follow(shared.clone(), index, primary));
             }
         }
         let groups = server.fleet.instances.len() / server.fleet.layout.members();
@@ -85,10 +81,7 @@ impl FleetServer {
         if !own.clone().any(has_replicas) {
             return;
         }
-        let before: Vec<u64> = own
-            .clone()
-            .map(|index| self.fleet.instances[index].data.offset)
-            .collect();
+        let before: Vec<u64> = own.clone().map(|index| self.fleet.instances[index].data.offset).collect();
         for index in own.clone() {
             let instance = &mut self.fleet.instances[index];
             if instance.is_primary() && instance.process == ProcessState::Running {
@@ -170,10 +163,7 @@ mod tests {
     fn a_replica_gets_what_it_lacks_and_then_pings() {
         let mut server = FleetServer::new(fleet(1, 1));
         let (id, mut outbox) = server.add_client(0, "127.0.0.1:1".to_owned(), NOW);
-        let (replid, offset) = (
-            server.fleet.instances[0].data.replid.clone(),
-            server.fleet.instances[0].data.offset,
-        );
+        let (replid, offset) = (server.fleet.instances[0].data.replid.clone(), server.fleet.instances[0].data.offset);
         let ask = |server: &mut FleetServer, from: u64| {
             let words = [replid.to_string(), from.to_string()].map(Bytes::from);
             psync(server, 0, id, &words)
@@ -181,19 +171,13 @@ mod tests {
         assert!(matches!(ask(&mut server, offset + 2), Reply::Error(_)), "it is ahead");
         server.ping_group(0, NOW);
         assert!(outbox.try_recv().is_err(), "nobody follows");
-        let Reply::Many(parts) = ask(&mut server, offset - 1) else {
-            panic!("refused")
-        };
+        let Reply::Many(parts) = ask(&mut server, offset - 1) else { panic!("refused") };
         let missed = bytes(offset - 1, offset + 1);
         assert_eq!(parts[1], Reply::Raw(missed.clone()));
         server.ping_group(0, NOW);
         let stream = [missed, outbox.try_recv().unwrap()].concat();
         assert_eq!(stream.len(), 2 + PING.len());
         let offsets = [0, 1].map(|index| server.fleet.instances[index].data.offset);
-        assert_eq!(
-            offsets,
-            [offset + PING.len() as u64; 2],
-            "its own replica has it as well"
-        );
+        assert_eq!(offsets, [offset + PING.len() as u64; 2], "its own replica has it as well");
     }
 }

@@ -23,10 +23,7 @@ impl Clock {
     /// represented.
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     pub fn start() -> Self {
-        Self {
-            base: tokio::time::Instant::now(),
-            lead_ms: Box::leak(Box::default()),
-        }
+        Self { base: tokio::time::Instant::now(), lead_ms: Box::leak(Box::default()) }
     }
 
     /// Returns the current monotonic time.
@@ -50,10 +47,7 @@ impl Clock {
 
     /// Returns this machine's wall-clock time together with cluster time.
     pub fn times(&self) -> ClockReading {
-        ClockReading {
-            wall: self.wall(),
-            log: self.cluster_time(),
-        }
+        ClockReading { wall: self.wall(), log: self.cluster_time() }
     }
 
     /// Advances cluster time to the timestamp of a Raft log entry. The entry may come from a node
@@ -78,8 +72,7 @@ impl Clock {
 
     /// Sleeps until the next multiple of `period`. Periodic tasks that use it share their wake-ups.
     pub async fn sleep_until_tick(&self, period: Duration) {
-        self.sleep_until(self.now().next_multiple_of(period.as_millis() as DurationMs))
-            .await;
+        self.sleep_until(self.now().next_multiple_of(period.as_millis() as DurationMs)).await;
     }
 
     const HEAD_START_MS: u64 = 3_600_000;

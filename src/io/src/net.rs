@@ -35,10 +35,6 @@ use crate::testing::network as socket;
 /// Whether the resolver has said that a host does not exist, as opposed to not answering.
 pub fn is_unknown_host(error: &std::io::Error) -> bool {
     // The standard library reports the resolver's error only as text: glibc's and musl's.
-    const MISSING: [&str; 3] = [
-        "Name or service not known",
-        "No address associated",
-        "Name does not resolve",
-    ];
+    const MISSING: [&str; 3] = ["Name or service not known", "No address associated", "Name does not resolve"];
     MISSING.iter().any(|text| error.to_string().contains(text))
 }

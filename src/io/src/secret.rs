@@ -39,23 +39,14 @@ impl Secret {
     /// line-ending style are ignored, so that the secret is the same on every node whichever editor
     /// saved it.
     pub fn read(path: &Path, option: &'static str) -> Result<Self, SecretError> {
-        let unreadable = |error| SecretError::Unreadable {
-            path: path.to_owned(),
-            error,
-        };
-        let refuse = |fault: &str| SecretError::Refused {
-            option,
-            path: path.to_owned(),
-            fault: fault.to_owned(),
-        };
+        let unreadable = |error| SecretError::Unreadable { path: path.to_owned(), error };
+        let refuse = |fault: &str| SecretError::Refused { option, path: path.to_owned(), fault: fault.to_owned() };
         let metadata = fs::metadata(path).map_err(unreadable)?;
         if !metadata.is_file() {
             return Err(refuse("is not a file"));
         }
         if metadata.permissions().mode() & Self::OTHERS != 0 {
-            return Err(refuse(
-                "is accessible to all users of this machine: restrict its permissions (chmod o-rwx)",
-            ));
+            return Err(refuse("is accessible to all users of this machine: restrict its permissions (chmod o-rwx)"));
         }
         if metadata.len() > Self::BYTES_MAX {
             return Err(refuse(TOO_LONG));
@@ -72,18 +63,12 @@ impl Secret {
         if secret.is_empty() {
             return Err("is empty");
         }
-        Ok(Self {
-            bytes: secret.into(),
-            as_saved: content.trim_ascii().into(),
-        })
+        Ok(Self { bytes: secret.into(), as_saved: content.trim_ascii().into() })
     }
 
     /// Creates a secret from raw bytes, without normalization.
     pub fn new(bytes: &[u8]) -> Self {
-        Self {
-            bytes: bytes.into(),
-            as_saved: bytes.into(),
-        }
+        Self { bytes: bytes.into(), as_saved: bytes.into() }
     }
 
     /// Returns the normalized secret, which is the same on every node.
@@ -167,10 +152,7 @@ mod tests {
     fn unusable_files_are_refused_with_the_reason() {
         let refused = |path: &Path| Secret::read(path, "some-file").unwrap_err().to_string();
         let empty = refused(&file(b" \n", 0o600));
-        assert!(
-            empty.starts_with("some-file /") && empty.ends_with("is empty"),
-            "{empty}"
-        );
+        assert!(empty.starts_with("some-file /") && empty.ends_with("is empty"), "{empty}");
         assert!(refused(&file(b"open sesame", 0o604)).contains("chmod o-rwx"));
         assert!(refused(&file(&[b'x'; 5_000], 0o600)).contains("longer than"));
         assert!(refused(Path::new("/")).ends_with("is not a file"));

@@ -20,8 +20,7 @@ pub struct Tasks {
 impl Tasks {
     /// Spawns a task. It should end soon after [`Tasks::stopping`] resolves.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker
-            .spawn(placed(task.instrument(debug_span!("task", of = name))));
+        self.tracker.spawn(placed(task.instrument(debug_span!("task", of = name))));
     }
 
     /// Spawns a task that is cancelled at its current await point when [`Tasks::stopping`]
@@ -50,8 +49,7 @@ impl Tasks {
         runtime: &tokio::runtime::Handle,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.tracker
-            .spawn_on(placed(task.instrument(debug_span!("task", of = name))), runtime);
+        self.tracker.spawn_on(placed(task.instrument(debug_span!("task", of = name))), runtime);
     }
 
     /// Returns the token that is cancelled when these tasks must stop.
@@ -61,10 +59,7 @@ impl Tasks {
 
     /// Creates a child task set that can be stopped on its own, and also stops with its parent.
     pub fn child(&self) -> Self {
-        Self {
-            tracker: TaskTracker::new(),
-            stop: self.stop.child_token(),
-        }
+        Self { tracker: TaskTracker::new(), stop: self.stop.child_token() }
     }
 
     pub fn stop(&self) {

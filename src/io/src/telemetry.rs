@@ -68,11 +68,7 @@ static FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 /// cfgserver; libraries log at `warn` and above.
 fn filter(level: &str) -> String {
     let plain = ["error", "warn", "info", "debug", "trace"].contains(&level);
-    if plain {
-        format!("warn,openraft=error,cfgserver={level}")
-    } else {
-        level.to_owned()
-    }
+    if plain { format!("warn,openraft=error,cfgserver={level}") } else { level.to_owned() }
 }
 
 /// Initializes logging. `level` is a plain level or a `tracing` filter.

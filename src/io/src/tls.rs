@@ -108,8 +108,7 @@ impl Tls {
     }
 
     pub fn expiry(&self) -> CertificateExpiry {
-        self.loaded()
-            .map_or_else(CertificateExpiry::default, |loaded| loaded.expiry)
+        self.loaded().map_or_else(CertificateExpiry::default, |loaded| loaded.expiry)
     }
 
     pub(crate) fn server(&self, check: TlsCheck) -> Option<Arc<ServerConfig>> {
@@ -132,9 +131,7 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Tls")
-            .field(&self.0.as_ref().map(|shared| &shared.files))
-            .finish()
+        f.debug_tuple("Tls").field(&self.0.as_ref().map(|shared| &shared.files)).finish()
     }
 }
 
@@ -164,10 +161,7 @@ impl TlsClient {
     /// Replaces the certificates and CAs, keeping the server name.
     #[must_use]
     pub fn with_certificates(self, tls: &Tls) -> Self {
-        Self {
-            tls: tls.clone(),
-            ..self
-        }
+        Self { tls: tls.clone(), ..self }
     }
 
     pub fn certificates(&self) -> &Tls {

@@ -148,13 +148,7 @@ struct WatchedLoop {
 
 impl WatchedLoop {
     fn new(name: &'static str, beats: &Arc<AtomicU64>, disk: DiskUse) -> Self {
-        Self {
-            name,
-            beats: Arc::downgrade(beats),
-            disk,
-            seen: 0,
-            stuck_ms: 0,
-        }
+        Self { name, beats: Arc::downgrade(beats), disk, seen: 0, stuck_ms: 0 }
     }
 
     fn has_progressed(&self) -> bool {
@@ -190,10 +184,7 @@ fn wait_for_stuck_loops() -> Vec<&'static str> {
         } else {
             threads.usable_ms(pause_ms)
         };
-        let interval = Interval {
-            usable_ms,
-            waits_for_disk: DISK_WAITS.load(Ordering::Relaxed) > 0,
-        };
+        let interval = Interval { usable_ms, waits_for_disk: DISK_WAITS.load(Ordering::Relaxed) > 0 };
         let mut is_over = false;
         for watched in &mut loops {
             is_over |= watched.is_stuck_after(interval);
@@ -226,10 +217,7 @@ fn exit(stuck: &[&str], code: u8) {
 mod tests {
     use super::*;
 
-    const SECOND: Interval = Interval {
-        usable_ms: 1_000,
-        waits_for_disk: false,
-    };
+    const SECOND: Interval = Interval { usable_ms: 1_000, waits_for_disk: false };
 
     fn seconds_until_stuck(watched: &mut WatchedLoop, second: Interval) -> Option<u64> {
         (1..1_000).find(|_| watched.is_stuck_after(second))
@@ -249,10 +237,7 @@ mod tests {
     #[test]
     fn a_slow_disk_excuses_only_the_loops_that_use_it() {
         let beats = Arc::default();
-        let slow = Interval {
-            waits_for_disk: true,
-            ..SECOND
-        };
+        let slow = Interval { waits_for_disk: true, ..SECOND };
         let seconds = |disk| seconds_until_stuck(&mut WatchedLoop::new("loop", &beats, disk), slow);
         assert_eq!((seconds(DiskUse::Waits), seconds(DiskUse::Never)), (None, Some(15)));
     }

@@ -137,9 +137,7 @@ impl Keeper {
             "# Replication\r\nrole:slave\r\nslave_priority:0\r\nreplica_announced:0\r\n\r\n# Keeper\r\nkeeper_groups:{}\r\n\
              keeper_groups_receiving:{}\r\nkeeper_replicas:{}\r\nkeeper_disk_bytes:{}\r\n",
             report.groups,
-            report
-                .groups
-                .saturating_sub((report.faults.len() + report.waiting.len()) as u64),
+            report.groups.saturating_sub((report.faults.len() + report.waiting.len()) as u64),
             groups.iter().map(|kept| kept.replicas()).sum::<usize>(),
             report.disk_bytes
         );
@@ -154,10 +152,7 @@ impl Keeper {
                 (None, fault) => format!("fault={}", fault.unwrap_or_default()),
             };
             let StreamExtent { first, next, .. } = *kept.history().extent();
-            _ = write!(
-                text,
-                "group_{name}:first={first},next={next},replicas={replicas},{from}\r\n"
-            );
+            _ = write!(text, "group_{name}:first={first},next={next},replicas={replicas},{from}\r\n");
         }
         text
     }

@@ -104,10 +104,7 @@ fn with_reason(by: RequestedBy, reason: &str) -> RequestedBy {
         return Some(by);
     }
     let reason = reason.into();
-    Some(Arc::new(Author {
-        reason,
-        ..Author::clone(&by)
-    }))
+    Some(Arc::new(Author { reason, ..Author::clone(&by) }))
 }
 
 /// Future that runs queries with bounded concurrency and collects their results.

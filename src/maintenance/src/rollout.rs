@@ -36,6 +36,5 @@ pub type DesiredSettings = BTreeMap<String, String>;
 /// Returns the desired Redis settings of a group's instances.
 pub fn desired_settings(state: &State, group: &Group) -> DesiredSettings {
     let all = state.desired_redis_settings(group).into_iter();
-    all.map(|(name, (value, _))| (name.to_owned(), value.to_owned()))
-        .collect()
+    all.map(|(name, (value, _))| (name.to_owned(), value.to_owned())).collect()
 }

@@ -42,9 +42,7 @@ impl Author {
 /// `admin1@laptop`, or else the user and the address of the client.
 impl fmt::Display for Author {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            operator, user, client, ..
-        } = self;
+        let Self { operator, user, client, .. } = self;
         match (&**operator, &**user, &**client) {
             ("", "" | "default", client) => f.write_str(client),
             ("", user, "") => f.write_str(user),
@@ -73,10 +71,7 @@ mod tests {
             (author("", "default", "10.0.0.1"), "10.0.0.1", "10.0.0.1"),
             (author("", "ops", ""), "ops", "ops"),
         ] {
-            assert_eq!(
-                (author.to_string().as_str(), author.short_name().as_str()),
-                (name, short)
-            );
+            assert_eq!((author.to_string().as_str(), author.short_name().as_str()), (name, short));
         }
     }
 }

@@ -27,19 +27,9 @@ pub enum InstanceRef {
     /// `master <name> <ip> <port>`
     Primary { group: GroupName, address: Address },
     /// `slave <ip:port> <ip> <port> @ <name> <primary ip> <primary port>`
-    Replica {
-        group: GroupName,
-        address: Address,
-        primary: Address,
-    },
+    Replica { group: GroupName, address: Address, primary: Address },
     /// `sentinel <id> <ip> <port> @ <name> <primary ip> <primary port>`
-    Node {
-        group: GroupName,
-        my_id: MyId,
-        host: Arc<str>,
-        port: Arc<str>,
-        primary: Address,
-    },
+    Node { group: GroupName, my_id: MyId, host: Arc<str>, port: Arc<str>, primary: Address },
 }
 
 /// The type and payload of an event. Each variant's comment gives its Pub/Sub channel.
@@ -98,11 +88,7 @@ pub enum EventKind {
     /// `+failover-state-reconf-slaves`
     ReconfReplicas(InstanceRef),
     /// `+switch-master`
-    Switch {
-        group: GroupName,
-        from: Address,
-        to: Address,
-    },
+    Switch { group: GroupName, from: Address, to: Address },
     /// `+slave`
     Replica(InstanceRef),
     /// `+slave-reconf-sent`

@@ -376,8 +376,7 @@ impl Failover {
     /// proof about confirmed writes, but it keeps the promises.
     pub fn fenced_candidates(&self) -> impl Iterator<Item = Address> {
         let are_fenced = self.kind == FailoverKind::Coordinated || self.check != DurabilityCheck::Waived;
-        self.candidates()
-            .filter_map(move |(address, _)| are_fenced.then_some(address))
+        self.candidates().filter_map(move |(address, _)| are_fenced.then_some(address))
     }
 
     /// Whether the failover may still end with or without a switch.
@@ -407,11 +406,7 @@ impl Group {
 
     /// Returns the role that the replicated state assigns to the member at `address`.
     pub fn recorded_role(&self, address: Address) -> Role {
-        if self.canonical_address(address) == self.primary {
-            Role::Primary
-        } else {
-            Role::Replica
-        }
+        if self.canonical_address(address) == self.primary { Role::Primary } else { Role::Replica }
     }
 
     /// The members that are not the primary.
@@ -479,17 +474,12 @@ impl Group {
 
     /// The switches that replaced this member, the oldest first. A member with a host name may have had another address then.
     pub fn switches_from(&self, member: Address) -> impl DoubleEndedIterator<Item = &Switch> {
-        self.switches
-            .iter()
-            .filter(move |switch| self.former_primary_of(switch) == member)
+        self.switches.iter().filter(move |switch| self.former_primary_of(switch) == member)
     }
 
     /// Returns the current address of the primary that `switch` replaced.
     pub fn former_primary_of(&self, switch: &Switch) -> Address {
-        let named = switch
-            .from_host
-            .as_ref()
-            .and_then(|host| self.member_named(host, switch.from.port));
+        let named = switch.from_host.as_ref().and_then(|host| self.member_named(host, switch.from.port));
         named.unwrap_or(switch.from)
     }
 
@@ -527,10 +517,7 @@ impl Group {
         lines.into_iter().for_each(|line| self.add_line(&mut info, line));
         for line in std::mem::take(&mut info.named_replicas) {
             match self.member_named(&line.host, line.port) {
-                Some(address) => info.replicas.push(ReplicaLine {
-                    address,
-                    offset: line.offset,
-                }),
+                Some(address) => info.replicas.push(ReplicaLine { address, offset: line.offset }),
                 None => info.named_replicas.push(line),
             }
         }
@@ -593,10 +580,7 @@ impl Group {
         {
             return Some(outside);
         }
-        Some(Endpoint {
-            address: later.from,
-            host: later.from_host.clone().filter(|_| naming.has_names()),
-        })
+        Some(Endpoint { address: later.from, host: later.from_host.clone().filter(|_| naming.has_names()) })
     }
 }
 

@@ -3,9 +3,8 @@
 use crate::DurationMs;
 
 /// Upper bounds of the buckets, in milliseconds. Longer durations are in the last bucket, which has none.
-const BOUNDS_MS: [DurationMs; 16] = [
-    1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000,
-];
+const BOUNDS_MS: [DurationMs; 16] =
+    [1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Histogram {

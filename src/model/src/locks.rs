@@ -32,10 +32,7 @@ impl<G> Checked<G> {
     #[track_caller]
     pub fn acquire<Lock: ?Sized>(acquire: impl FnOnce() -> G) -> Self {
         let _held = Held::new::<Lock>();
-        Self {
-            guard: acquire(),
-            _held,
-        }
+        Self { guard: acquire(), _held }
     }
 }
 

@@ -44,15 +44,8 @@ mod tests {
     #[test]
     fn no_debug_output_contains_the_password() {
         let password = Password::from("hush".to_owned());
-        let config = GroupConfig {
-            auth_pass: password.clone(),
-            ..GroupConfig::default()
-        };
-        for shown in [
-            format!("{config:?}"),
-            format!("{config:#?}"),
-            format!("{:?}", Setting::AuthPass(password)),
-        ] {
+        let config = GroupConfig { auth_pass: password.clone(), ..GroupConfig::default() };
+        for shown in [format!("{config:?}"), format!("{config:#?}"), format!("{:?}", Setting::AuthPass(password))] {
             assert!(shown.contains("******") && !shown.contains("hush"), "{shown}");
         }
     }

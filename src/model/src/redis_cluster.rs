@@ -97,15 +97,8 @@ impl RedisClusterConfig {
     ];
 
     /// The group settings that also apply to a Redis Cluster.
-    pub const SETTINGS: [&'static str; 7] = [
-        "mode",
-        "auth-user",
-        "auth-pass",
-        "other-auth-pass",
-        "tls",
-        "tls-name",
-        "down-after-milliseconds",
-    ];
+    pub const SETTINGS: [&'static str; 7] =
+        ["mode", "auth-user", "auth-pass", "other-auth-pass", "tls", "tls-name", "down-after-milliseconds"];
 
     /// Whether the section has only keys that version 0.4.0 knows.
     pub fn is_basic(&self) -> bool {
@@ -114,10 +107,7 @@ impl RedisClusterConfig {
 
     /// The section's group settings and Redis settings.
     pub fn overrides(&self) -> SettingOverrides {
-        SettingOverrides {
-            settings: self.settings.clone(),
-            redis: self.redis.clone(),
-        }
+        SettingOverrides { settings: self.settings.clone(), redis: self.redis.clone() }
     }
 
     /// Lists the values that differ in `new`, excluding its [overrides](Self::overrides).
@@ -138,9 +128,7 @@ impl RedisClusterConfig {
         };
         let all = Self::OPTIONS.into_iter().zip(values(self)).zip(values(new));
         let differing = all.filter(|((_, from), to)| from != to);
-        differing
-            .map(|((name, from), to)| ValueChange::new(name, from, to))
-            .collect()
+        differing.map(|((name, from), to)| ValueChange::new(name, from, to)).collect()
     }
 }
 
@@ -360,11 +348,7 @@ impl RedisCluster {
         let replacing = replacing.flat_map(|replacing| [replacing.spare_address, replacing.old_address]);
         let retired = self.work.retired.iter().map(|(_, address)| *address);
         let named = self.work.recovery.iter().flat_map(|recovery| &recovery.at).copied();
-        self.spares()
-            .chain(self.work.joining())
-            .chain(replacing)
-            .chain(retired)
-            .chain(named)
+        self.spares().chain(self.work.joining()).chain(replacing).chain(retired).chain(named)
     }
 
     /// Returns the configuration with `shards` and `replicas`, where set, replaced by the actual
@@ -379,13 +363,7 @@ impl RedisCluster {
             let ClusterShape { shards, replicas } = &mut config.shape;
             *shards = shards.and(u16::try_from(nodes.len()).ok());
             // A replacement adds a node before it removes one, so the replica count is temporarily off.
-            *replicas = replicas.map(|wanted| {
-                if self.work.replacing.is_some() {
-                    wanted
-                } else {
-                    fewest - 1
-                }
-            });
+            *replicas = replicas.map(|wanted| if self.work.replacing.is_some() { wanted } else { fewest - 1 });
         }
         config
     }

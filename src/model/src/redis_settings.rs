@@ -61,11 +61,7 @@ impl RedisSetting {
 
 /// Looks up a setting by its current or its oldest name, ignoring case.
 pub fn find(name: &str) -> Option<&'static RedisSetting> {
-    let is_named = |row: &&RedisSetting| {
-        [row.name, row.wire_name]
-            .iter()
-            .any(|own| own.eq_ignore_ascii_case(name))
-    };
+    let is_named = |row: &&RedisSetting| [row.name, row.wire_name].iter().any(|own| own.eq_ignore_ascii_case(name));
     TABLE.iter().chain(CLUSTER_TABLE).find(is_named)
 }
 
@@ -86,10 +82,7 @@ pub fn check_for_cluster(name: &str, value: &str) -> Result<(&'static str, Strin
         if let Some(instead) = refused::instead(name) {
             return Err(format!("'{name}' cannot be set for a fleet: {instead}"));
         }
-        let names = TABLE
-            .iter()
-            .chain(CLUSTER_TABLE)
-            .flat_map(|row| [row.name, row.wire_name]);
+        let names = TABLE.iter().chain(CLUSTER_TABLE).flat_map(|row| [row.name, row.wire_name]);
         return Err(match closest(name, names) {
             Some(meant) => format!("there is no Redis setting '{name}'; did you mean {meant}?"),
             None => {
@@ -145,10 +138,7 @@ mod tests {
             for name in [row.name, row.wire_name] {
                 assert!(refused::instead(name).is_none() && !is_secret(name), "{name}");
                 let mut others = TABLE.iter().enumerate().filter(|(other, _)| *other != at);
-                assert!(
-                    !others.any(|(_, other)| [other.name, other.wire_name].contains(&name)),
-                    "{name}"
-                );
+                assert!(!others.any(|(_, other)| [other.name, other.wire_name].contains(&name)), "{name}");
             }
         }
         assert!(TABLE.is_sorted_by_key(|row| row.name));

@@ -43,9 +43,7 @@ mod tests {
         let manual = include_str!("../../../docs/operations/upgrading.md");
         let (_, releases) = manual.split_once("\n## Releases\n").unwrap_or_default();
         let row = format!("| {} |", Release::CURRENT);
-        let first = releases
-            .lines()
-            .find(|line| line.starts_with("| ") && line.contains('.'));
+        let first = releases.lines().find(|line| line.starts_with("| ") && line.contains('.'));
         assert!(first.is_some_and(|first| first.starts_with(&row)), "{first:?}");
         assert_eq!(Release::CURRENT.to_string(), env!("CARGO_PKG_VERSION"));
     }

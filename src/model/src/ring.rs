@@ -71,11 +71,7 @@ impl HashTag {
     /// A hash tag from its two characters.
     pub fn new(text: &str) -> Result<Self, HashTagError> {
         // The proxies require two bytes, not two Unicode characters.
-        if text.len() == 2 {
-            Ok(Self(text.into()))
-        } else {
-            Err(HashTagError)
-        }
+        if text.len() == 2 { Ok(Self(text.into())) } else { Err(HashTagError) }
     }
 
     /// The part of a key between the first opening character and the next closing one, if there is one that is not empty.
@@ -145,11 +141,7 @@ impl Ring {
     /// Builds the ring for servers with these names and weights. There must be at least one server,
     /// and each weight must be at least 1.
     pub fn new<'a>(rules: &RingConfig, servers: impl IntoIterator<Item = (&'a str, u32)>) -> Self {
-        let whole = |(name, weight)| RingServer {
-            name,
-            weight,
-            part_of: None,
-        };
+        let whole = |(name, weight)| RingServer { name, weight, part_of: None };
         Self::with_parts(rules, servers.into_iter().map(whole))
     }
 
@@ -167,13 +159,9 @@ impl Ring {
             }
         }
         servers.retain(|(_, server)| server.part_of.is_none());
-        let parts = servers
-            .iter()
-            .filter_map(|(place, server)| Some((*place, shared.remove(server.name)?)));
+        let parts = servers.iter().filter_map(|(place, server)| Some((*place, shared.remove(server.name)?)));
         let parts = parts.collect::<BTreeMap<_, _>>();
-        let servers = servers
-            .into_iter()
-            .map(|(place, server)| (place, (server.name, server.weight)));
+        let servers = servers.into_iter().map(|(place, server)| (place, (server.name, server.weight)));
         let (order, servers): (Vec<usize>, Vec<(&str, u32)>) = servers.unzip();
         let table = match rules.distribution {
             Distribution::Ketama => RingLookupTable::Points(ketama::points(&servers)),
@@ -187,12 +175,7 @@ impl Ring {
             Distribution::Random => RingLookupTable::Anywhere,
         };
         let rules = rules.clone();
-        Self {
-            rules,
-            order,
-            table,
-            parts,
-        }
+        Self { rules, order, table, parts }
     }
 
     /// Returns the index of the server that owns `key` for proxies on x86-64, or `None` if it can
@@ -205,11 +188,7 @@ impl Ring {
     /// signedness.
     pub fn server_for(&self, chars: CharSign, key: &[u8]) -> Option<usize> {
         let key = self.rules.hash_tag.as_ref().map_or(key, |tag| tag.part(key));
-        let hash = if key.is_empty() {
-            0
-        } else {
-            self.rules.hash.by(chars, key)
-        };
+        let hash = if key.is_empty() { 0 } else { self.rules.hash.by(chars, key) };
         self.server_at(hash)
     }
 
@@ -252,11 +231,7 @@ mod tests {
     use super::*;
 
     fn rules(hash: KeyHash, distribution: Distribution, tag: Option<&str>) -> RingConfig {
-        RingConfig {
-            hash,
-            distribution,
-            hash_tag: tag.map(|tag| HashTag::new(tag).unwrap()),
-        }
+        RingConfig { hash, distribution, hash_tag: tag.map(|tag| HashTag::new(tag).unwrap()) }
     }
 
     /// BDRP's rule, checked against the proxy with these servers: sorted by length and name, each as often as it weighs.
@@ -264,24 +239,11 @@ mod tests {
     #[test]
     fn the_keys_of_a_server_with_parts_are_spread_by_modula() {
         let rules = rules(KeyHash::default(), Distribution::Ketama, None);
-        let names = [
-            ("a", None),
-            ("part-of-b", Some("b")),
-            ("b", None),
-            ("c", None),
-            ("odd", Some("b")),
-        ];
-        let server = |(name, part_of)| RingServer {
-            name,
-            weight: 1,
-            part_of,
-        };
+        let names = [("a", None), ("part-of-b", Some("b")), ("b", None), ("c", None), ("odd", Some("b"))];
+        let server = |(name, part_of)| RingServer { name, weight: 1, part_of };
         let ring = Ring::with_parts(&rules, names.map(server));
         let outer = Ring::new(&rules, [("a", 1), ("b", 1), ("c", 1)]);
-        let of_modula = RingConfig {
-            distribution: Distribution::Modula,
-            ..rules
-        };
+        let of_modula = RingConfig { distribution: Distribution::Modula, ..rules };
         let inner = Ring::new(&of_modula, [("b", 1), ("odd", 1), ("part-of-b", 1)]);
         for key in 0..500 {
             let key = format!("key:{key}").into_bytes();
@@ -296,18 +258,12 @@ mod tests {
             let (name, part_of) = names[other];
             ["a", "b", "c"][one] == part_of.unwrap_or(name)
         });
-        assert!(
-            whole.is_zero() && (150_000..300_000).contains(&share.millionths),
-            "{share:?}"
-        );
+        assert!(whole.is_zero() && (150_000..300_000).contains(&share.millionths), "{share:?}");
     }
 
     #[test]
     fn slots_are_dealt_in_the_order_of_the_proxy() {
-        let ring = Ring::new(
-            &rules(KeyHash::Crc16, Distribution::Slot, Some("{}")),
-            [("b", 1), ("aa", 2), ("a", 1)],
-        );
+        let ring = Ring::new(&rules(KeyHash::Crc16, Distribution::Slot, Some("{}")), [("b", 1), ("aa", 2), ("a", 1)]);
         // Redis Cluster puts this key into slot 12739, which is 3 modulo 4.
         assert_eq!(ring.server_of(b"123456789"), Some(1));
         assert_eq!(ring.server_of(b"x{123456789}y"), Some(1));
@@ -319,14 +275,9 @@ mod tests {
     #[test]
     fn only_the_first_tag_that_is_not_empty_counts() {
         let tag = HashTag::new("{}").unwrap();
-        for (key, part) in [
-            ("a{b}c", "b"),
-            ("{b}{c}", "b"),
-            ("a{}{b}", "a{}{b}"),
-            ("a{b", "a{b"),
-            ("a}b{c}", "c"),
-            ("", ""),
-        ] {
+        for (key, part) in
+            [("a{b}c", "b"), ("{b}{c}", "b"), ("a{}{b}", "a{}{b}"), ("a{b", "a{b"), ("a}b{c}", "c"), ("", "")]
+        {
             assert_eq!(tag.part(key.as_bytes()), part.as_bytes(), "{key}");
         }
         let same = HashTag::new("$$").unwrap();
@@ -336,11 +287,9 @@ mod tests {
 
     #[test]
     fn a_server_without_a_name_is_called_by_its_address() {
-        for (address, name) in [
-            ("10.0.0.1:6379", "10.0.0.1:6379"),
-            ("cache:11211", "cache"),
-            ("/run/a.sock", "/run/a.sock:"),
-        ] {
+        for (address, name) in
+            [("10.0.0.1:6379", "10.0.0.1:6379"), ("cache:11211", "cache"), ("/run/a.sock", "/run/a.sock:")]
+        {
             assert_eq!(default_server_name(address), name);
         }
     }

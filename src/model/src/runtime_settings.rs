@@ -73,9 +73,7 @@ named_enum! {
 
 impl SentinelLogLevel {
     pub fn parse(text: &[u8]) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|word| word.as_str().as_bytes().eq_ignore_ascii_case(text))
+        Self::ALL.into_iter().find(|word| word.as_str().as_bytes().eq_ignore_ascii_case(text))
     }
 }
 
@@ -119,9 +117,7 @@ named_enum! {
 impl DebugPeriod {
     /// Looks up a period by name, ignoring case.
     pub fn parse(name: &[u8]) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|period| period.name().as_bytes().eq_ignore_ascii_case(name))
+        Self::ALL.into_iter().find(|period| period.name().as_bytes().eq_ignore_ascii_case(name))
     }
 
     fn default_ms(self) -> DurationMs {

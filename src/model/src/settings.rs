@@ -136,10 +136,7 @@ const ROW: SettingSpec = SettingSpec {
 
 pub static QUORUM: SettingSpec = SettingSpec {
     name: "quorum",
-    kind: SettingValueKind::Count {
-        least: 1,
-        set: Setting::Quorum,
-    },
+    kind: SettingValueKind::Count { least: 1, set: Setting::Quorum },
     value: |config, _| SettingDisplayValue::Number(config.quorum.into()),
     in_sentinel: SentinelRepresentation::Monitor,
     ..ROW
@@ -148,10 +145,7 @@ pub static QUORUM: SettingSpec = SettingSpec {
 /// `down-after-milliseconds`
 pub static DOWN_AFTER: SettingSpec = SettingSpec {
     name: "down-after-milliseconds",
-    kind: SettingValueKind::Ms {
-        least: GroupConfig::DOWN_AFTER_MS_MIN,
-        set: Setting::DownAfterMs,
-    },
+    kind: SettingValueKind::Ms { least: GroupConfig::DOWN_AFTER_MS_MIN, set: Setting::DownAfterMs },
     value: |config, _| SettingDisplayValue::Number(config.down_after_ms),
     in_sentinel: SentinelRepresentation::Number,
     ..ROW
@@ -159,10 +153,7 @@ pub static DOWN_AFTER: SettingSpec = SettingSpec {
 
 pub static FAILOVER_TIMEOUT: SettingSpec = SettingSpec {
     name: "failover-timeout",
-    kind: SettingValueKind::Ms {
-        least: 1,
-        set: Setting::FailoverTimeoutMs,
-    },
+    kind: SettingValueKind::Ms { least: 1, set: Setting::FailoverTimeoutMs },
     value: |config, _| SettingDisplayValue::Number(config.failover_timeout_ms),
     in_sentinel: SentinelRepresentation::Number,
     ..ROW
@@ -170,10 +161,7 @@ pub static FAILOVER_TIMEOUT: SettingSpec = SettingSpec {
 
 pub static PARALLEL_SYNCS: SettingSpec = SettingSpec {
     name: "parallel-syncs",
-    kind: SettingValueKind::Count {
-        least: 1,
-        set: Setting::ParallelSyncs,
-    },
+    kind: SettingValueKind::Count { least: 1, set: Setting::ParallelSyncs },
     value: |config, _| SettingDisplayValue::Number(config.parallel_syncs.into()),
     in_sentinel: SentinelRepresentation::Number,
     ..ROW
@@ -182,10 +170,7 @@ pub static PARALLEL_SYNCS: SettingSpec = SettingSpec {
 pub static REBOOT_DOWN_AFTER: SettingSpec = SettingSpec {
     name: "master-reboot-down-after-period",
     aliases: &["primary-reboot-down-after-period"],
-    kind: SettingValueKind::Ms {
-        least: 0,
-        set: Setting::RebootDownAfterMs,
-    },
+    kind: SettingValueKind::Ms { least: 0, set: Setting::RebootDownAfterMs },
     value: |config, _| SettingDisplayValue::Number(config.reboot_down_after_ms),
     in_sentinel: SentinelRepresentation::Number,
     ..ROW
@@ -193,10 +178,7 @@ pub static REBOOT_DOWN_AFTER: SettingSpec = SettingSpec {
 
 pub static REFUSED_AFTER: SettingSpec = SettingSpec {
     name: "refused-after-milliseconds",
-    kind: SettingValueKind::Ms {
-        least: 0,
-        set: Setting::RefusedAfterMs,
-    },
+    kind: SettingValueKind::Ms { least: 0, set: Setting::RefusedAfterMs },
     value: |config, _| SettingDisplayValue::Number(config.refused_after_ms),
     ..ROW
 };
@@ -235,10 +217,7 @@ pub static AUTH_PASS: SettingSpec = SettingSpec {
 
 pub static NOTIFICATION_SCRIPT: SettingSpec = SettingSpec {
     name: "notification-script",
-    kind: SettingValueKind::Program {
-        set: Setting::NotificationScript,
-        missing: NO_NOTIFICATION_SCRIPT,
-    },
+    kind: SettingValueKind::Program { set: Setting::NotificationScript, missing: NO_NOTIFICATION_SCRIPT },
     value: |config, _| SettingDisplayValue::Text(&config.notification_script),
     in_sentinel: SentinelRepresentation::Text,
     ..ROW
@@ -246,10 +225,7 @@ pub static NOTIFICATION_SCRIPT: SettingSpec = SettingSpec {
 
 pub static CLIENT_RECONFIG_SCRIPT: SettingSpec = SettingSpec {
     name: "client-reconfig-script",
-    kind: SettingValueKind::Program {
-        set: Setting::ClientReconfigScript,
-        missing: NO_RECONFIG_SCRIPT,
-    },
+    kind: SettingValueKind::Program { set: Setting::ClientReconfigScript, missing: NO_RECONFIG_SCRIPT },
     value: |config, _| SettingDisplayValue::Text(&config.client_reconfig_script),
     in_sentinel: SentinelRepresentation::Text,
     ..ROW
@@ -315,10 +291,7 @@ pub static REPLICAS_LISTED: SettingSpec = SettingSpec {
     level: 4,
     kind: SettingValueKind::Choice(REPLICAS_LISTED_VALUES),
     value: |config, _| {
-        SettingDisplayValue::Text(word(
-            REPLICAS_LISTED_VALUES,
-            &Setting::ReplicasListed(config.replicas_listed),
-        ))
+        SettingDisplayValue::Text(word(REPLICAS_LISTED_VALUES, &Setting::ReplicasListed(config.replicas_listed)))
     },
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
@@ -329,9 +302,7 @@ pub static ACCEPT_LOSS_AFTER: SettingSpec = SettingSpec {
     level: 6,
     kind: SettingValueKind::MsOrNever(Setting::AcceptLossAfterMs),
     value: |config, _| {
-        config
-            .accept_loss_after_ms
-            .map_or(SettingDisplayValue::Text(NEVER), SettingDisplayValue::Number)
+        config.accept_loss_after_ms.map_or(SettingDisplayValue::Text(NEVER), SettingDisplayValue::Number)
     },
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
@@ -340,10 +311,7 @@ pub static ACCEPT_LOSS_AFTER: SettingSpec = SettingSpec {
 pub static CONFIRMING_REPLICAS: SettingSpec = SettingSpec {
     name: "confirming-replicas",
     level: 9,
-    kind: SettingValueKind::Count {
-        least: 0,
-        set: Setting::ConfirmingReplicas,
-    },
+    kind: SettingValueKind::Count { least: 0, set: Setting::ConfirmingReplicas },
     value: |config, _| SettingDisplayValue::Number(config.confirming_replicas.into()),
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
@@ -352,10 +320,7 @@ pub static CONFIRMING_REPLICAS: SettingSpec = SettingSpec {
 pub static BUSY_DOWN_AFTER: SettingSpec = SettingSpec {
     name: "busy-down-after-milliseconds",
     level: 11,
-    kind: SettingValueKind::Ms {
-        least: 0,
-        set: Setting::BusyDownAfterMs,
-    },
+    kind: SettingValueKind::Ms { least: 0, set: Setting::BusyDownAfterMs },
     value: |config, _| SettingDisplayValue::Number(config.busy_down_after_ms),
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
@@ -366,10 +331,7 @@ pub static CONFIG_REWRITE: SettingSpec = SettingSpec {
     level: 11,
     kind: SettingValueKind::Choice(CONFIG_REWRITE_VALUES),
     value: |config, _| {
-        SettingDisplayValue::Text(word(
-            CONFIG_REWRITE_VALUES,
-            &Setting::ConfigRewrite(config.rewrites_config),
-        ))
+        SettingDisplayValue::Text(word(CONFIG_REWRITE_VALUES, &Setting::ConfigRewrite(config.rewrites_config)))
     },
     in_master: MasterReplyPlacement::Hidden,
     ..ROW
@@ -389,20 +351,14 @@ pub static TIMINGS: [&SettingSpec; 3] = [&DOWN_AFTER, &REFUSED_AFTER, &BUSY_DOWN
 
 const YES_OR_NO: &[(&str, Setting)] = &[("no", Setting::Tls(false)), ("yes", Setting::Tls(true))];
 
-const CONFIG_REWRITE_VALUES: &[(&str, Setting)] = &[
-    ("yes", Setting::ConfigRewrite(true)),
-    ("no", Setting::ConfigRewrite(false)),
-];
+const CONFIG_REWRITE_VALUES: &[(&str, Setting)] =
+    &[("yes", Setting::ConfigRewrite(true)), ("no", Setting::ConfigRewrite(false))];
 
-const MODES: &[(&str, Setting)] = &[
-    ("manage", Setting::Mode(GroupMode::Manage)),
-    ("observe", Setting::Mode(GroupMode::Observe)),
-];
+const MODES: &[(&str, Setting)] =
+    &[("manage", Setting::Mode(GroupMode::Manage)), ("observe", Setting::Mode(GroupMode::Observe))];
 
-const IDENTITIES: &[(&str, Setting)] = &[
-    ("open", Setting::Identity(IdentityPolicy::Open)),
-    ("strict", Setting::Identity(IdentityPolicy::Strict)),
-];
+const IDENTITIES: &[(&str, Setting)] =
+    &[("open", Setting::Identity(IdentityPolicy::Open)), ("strict", Setting::Identity(IdentityPolicy::Strict))];
 
 const FAILOVER_REGIONS: &[(&str, Setting)] = &[
     ("auto", Setting::FailoverRegion(FailoverRegion::Auto)),
@@ -410,10 +366,8 @@ const FAILOVER_REGIONS: &[(&str, Setting)] = &[
     ("any", Setting::FailoverRegion(FailoverRegion::Any)),
 ];
 
-const REPLICAS_LISTED_VALUES: &[(&str, Setting)] = &[
-    ("all", Setting::ReplicasListed(ReplicasListed::All)),
-    ("near", Setting::ReplicasListed(ReplicasListed::Near)),
-];
+const REPLICAS_LISTED_VALUES: &[(&str, Setting)] =
+    &[("all", Setting::ReplicasListed(ReplicasListed::All)), ("near", Setting::ReplicasListed(ReplicasListed::Near))];
 
 fn masked(password: &Password) -> &'static str {
     if password.is_none() { "" } else { MASK }

@@ -14,17 +14,11 @@ use crate::{
 pub const ADDRESSES: [Address; 3] = [at(1), at(2), at(3)];
 
 const fn at(host: u8) -> Address {
-    Address {
-        ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)),
-        port: 6379,
-    }
+    Address { ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)), port: 6379 }
 }
 
 fn lineage() -> Lineage {
-    Lineage {
-        replid: "data".into(),
-        replid2: None,
-    }
+    Lineage { replid: "data".into(), replid2: None }
 }
 
 /// A member in sync.
@@ -51,11 +45,7 @@ pub fn group() -> Group {
     Group {
         id: GroupId(1),
         name: GroupName::new("g").unwrap(),
-        monitored: OriginalMonitorArgs {
-            host: None,
-            address: primary,
-            quorum: 1,
-        },
+        monitored: OriginalMonitorArgs { host: None, address: primary, quorum: 1 },
         config: GroupConfig::default(),
         own: GroupOverrides::default(),
         primary,

@@ -28,10 +28,7 @@ impl Timestamp {
         let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
         let year = era * 400 + year + next;
         let (hour, minute, second) = (rest / 3_600, rest / 60 % 60, rest % 60);
-        (
-            format!("{year}-{month:02}-{date:02}"),
-            format!("{hour:02}:{minute:02}:{second:02}"),
-        )
+        (format!("{year}-{month:02}-{date:02}"), format!("{hour:02}:{minute:02}:{second:02}"))
     }
 }
 

@@ -14,10 +14,6 @@ pub struct ValueChange {
 
 impl ValueChange {
     pub fn new(name: &str, from: String, to: String) -> Self {
-        Self {
-            name: name.to_owned(),
-            from,
-            to,
-        }
+        Self { name: name.to_owned(), from, to }
     }
 }

@@ -67,10 +67,7 @@ pub struct StartupProgress {
 
 impl StartupProgress {
     pub fn of(status: &NodeStatus) -> Self {
-        Self {
-            serves_lookups: status.answers(),
-            knows_peers: status.knows_peers(),
-        }
+        Self { serves_lookups: status.answers(), knows_peers: status.knows_peers() }
     }
 }
 
@@ -177,8 +174,7 @@ impl Board {
     pub fn set_status(&self, status: NodeStatus) {
         let settled = StartupProgress::of(&status);
         self.status.store(Arc::new(status));
-        self.settled
-            .send_if_modified(|before| std::mem::replace(before, settled) != settled);
+        self.settled.send_if_modified(|before| std::mem::replace(before, settled) != settled);
     }
 
     /// Subscribes to startup progress. Deferred requests should be retried when it changes.
@@ -227,8 +223,7 @@ impl Board {
         let sightings = lock(&self.sightings);
         let from_here = sightings.range((group, Address::MIN)..);
         let ours = from_here.take_while(|((id, _), _)| *id == group);
-        ours.map(|((_, address), sighting)| (*address, sighting.clone()))
-            .collect()
+        ours.map(|((_, address), sighting)| (*address, sighting.clone())).collect()
     }
 
     /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.
@@ -326,13 +321,7 @@ impl Board {
         let outcomes = |disputes: &Disputes| -> Vec<_> {
             disputes
                 .iter()
-                .map(|(key, dispute)| {
-                    (
-                        *key,
-                        dispute.dissenters.clone(),
-                        dispute.sighting.as_ref().map(judgement),
-                    )
-                })
+                .map(|(key, dispute)| (*key, dispute.dissenters.clone(), dispute.sighting.as_ref().map(judgement)))
                 .collect()
         };
         let has_changed = outcomes(&disputes) != outcomes(&self.disputes.load());
@@ -439,10 +428,6 @@ impl LocalKnowledge for Board {
             now,
         });
         let keepers = lock(&self.keepers).list(now);
-        Some(LeaderView {
-            proxies,
-            keepers,
-            settings,
-        })
+        Some(LeaderView { proxies, keepers, settings })
     }
 }

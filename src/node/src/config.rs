@@ -159,10 +159,7 @@ impl ServeConfig {
             && peers.len() % 2 == 0
         {
             let count = peers.len();
-            warnings.push(format!(
-                "a cluster of {count} nodes tolerates no more failures than one of {}",
-                count - 1
-            ));
+            warnings.push(format!("a cluster of {count} nodes tolerates no more failures than one of {}", count - 1));
         }
         if let Some(proxy_listen) = self.proxy_listen
             && proxy_listen.port() == self.advertise.port

@@ -17,11 +17,7 @@ pub(super) fn put(dir: &Path, name: &str, content: &impl Serialize) -> io::Resul
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&draft)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
     let (owner, own) = (fs::metadata(dir)?, file.metadata()?);
     // Only root can give a file away. Another user may write to a directory through its group, or own it without being in its group.
     if own.uid() == 0 && owner.uid() != 0 {

@@ -107,12 +107,7 @@ impl EventHub {
         let (thread, waker) = self.shared.waker_here().unzip();
         let queue = Arc::new(Queue::new(self.shared.queue_bytes_max, waker, is_outside));
         self.shared.lock().insert((thread, number), queue.clone());
-        Subscription {
-            id: (thread, number),
-            queue,
-            wanted: EventFilter::default(),
-            shared: self.shared.clone(),
-        }
+        Subscription { id: (thread, number), queue, wanted: EventFilter::default(), shared: self.shared.clone() }
     }
 
     /// Publishes a newly applied state, with the events that occurred since the previous one.
@@ -138,17 +133,10 @@ impl EventHub {
     /// Publishes events, and the resulting state if it changed.
     fn send(&self, events: &[Event], state: Option<Arc<State>>) {
         let before = self.shared.board.state();
-        let around = StateTransition {
-            before: &before,
-            after: state.as_ref().unwrap_or(&before),
-        };
+        let around = StateTransition { before: &before, after: state.as_ref().unwrap_or(&before) };
         let publication = render(events, around);
         let mut queues = self.shared.lock();
-        let outside = self
-            .shared
-            .has_outside
-            .load(Ordering::Relaxed)
-            .then(|| render_outside(events, around));
+        let outside = self.shared.has_outside.load(Ordering::Relaxed).then(|| render_outside(events, around));
         let outside = outside.as_ref().unwrap_or(&publication);
         let has_events = !publication.events().is_empty() || !outside.events().is_empty();
         if has_events {
@@ -211,18 +199,16 @@ impl HubState {
 
     fn enqueue(&self, queues: &mut Queues, ordinary: &Publication, outside: &Publication) {
         let mut waiting = 0;
-        queues.retain(
-            |_, queue| match queue.push(if queue.is_outside { outside } else { ordinary }) {
-                EnqueueResult::Queued(batches) => {
-                    waiting += batches;
-                    true
-                }
-                EnqueueResult::Overflowed => {
-                    self.count_closed(queue);
-                    false
-                }
-            },
-        );
+        queues.retain(|_, queue| match queue.push(if queue.is_outside { outside } else { ordinary }) {
+            EnqueueResult::Queued(batches) => {
+                waiting += batches;
+                true
+            }
+            EnqueueResult::Overflowed => {
+                self.count_closed(queue);
+                false
+            }
+        });
         while waiting > self.batches_max {
             let lengths = queues.iter().map(|(id, queue)| (queue.batches(), *id));
             let Some((batches, longest)) = lengths.max() else {
@@ -245,9 +231,7 @@ impl HubState {
 }
 
 fn render(events: &[Event], around: StateTransition<'_>) -> Publication {
-    let published = events
-        .iter()
-        .map(|event| sentinel::render_event_with_hosts(event, around));
+    let published = events.iter().map(|event| sentinel::render_event_with_hosts(event, around));
     Publication::new(published.map(Arc::new).collect())
 }
 
@@ -260,12 +244,7 @@ fn log(publication: &Publication) {
 }
 
 fn render_outside(events: &[Event], around: StateTransition<'_>) -> Publication {
-    Publication::new(
-        sentinel::render_outside_events(events, around)
-            .into_iter()
-            .map(Arc::new)
-            .collect(),
-    )
+    Publication::new(sentinel::render_outside_events(events, around).into_iter().map(Arc::new).collect())
 }
 
 /// The ordered event stream of one subscriber. Dropping it unsubscribes.
@@ -326,11 +305,7 @@ impl Subscription {
     pub async fn closed(&mut self) {
         let closed = |context: &mut Context<'_>| {
             self.queue.register_waiter(context.waker());
-            if self.overflowed() {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
+            if self.overflowed() { Poll::Ready(()) } else { Poll::Pending }
         };
         poll_fn(closed).await;
     }

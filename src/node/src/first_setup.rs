@@ -41,10 +41,7 @@ fn set_user(name: &str, password: &PasswordHash, rules: &[&str]) -> Option<Comma
 
 impl FirstSetup {
     pub(crate) fn of(config: &ServeConfig) -> Self {
-        let default = config
-            .initial_password
-            .as_ref()
-            .map(|password| PasswordHash::of(password.bytes()));
+        let default = config.initial_password.as_ref().map(|password| PasswordHash::of(password.bytes()));
         let admin = |hash| set_user(ADMIN, hash, &["on", "allkeys", "allchannels", "allcommands"]);
         Self {
             user: match default {
@@ -68,10 +65,7 @@ impl FirstSetup {
         }
         if self.protects_local && !state.header().shared.protect_local && state.groups().next().is_none() {
             let settings = vec![SharedSetting::ProtectLocal(true)];
-            return Some((
-                Command::Share { settings },
-                "made local clients read-only in the new cluster",
-            ));
+            return Some((Command::Share { settings }, "made local clients read-only in the new cluster"));
         }
         let is_off = state.header().planned_work == PlannedWorkMode::Off;
         if self.enables_maintenance && is_off && state.groups().next().is_none() {
@@ -89,10 +83,7 @@ impl FirstSetup {
                 return;
             };
             // The leader refuses this if users have changed since, so a lagging node cannot undo a rotation.
-            let requester = Requester {
-                users: Some(state.header().users_changed),
-                by: None,
-            };
+            let requester = Requester { users: Some(state.header().users_changed), by: None };
             if board.status().leader.is_some()
                 && let Ok(reply) = handle.write_for(Write::Command(command), requester).await
                 && reply.rejection().is_none()

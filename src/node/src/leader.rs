@@ -140,31 +140,16 @@ impl LeaderService {
             ("standing", Box::pin(services::watch_other_clusters(shared.clone()))),
             ("node-names", Box::pin(services::resolve_nodes(shared.clone()))),
             ("control", Box::pin(serve(shared.clone(), asked))),
-            (
-                "fleet-file",
-                Box::pin(services::apply_fleets(shared.clone(), fleets_asked)),
-            ),
+            ("fleet-file", Box::pin(services::apply_fleets(shared.clone(), fleets_asked))),
             ("drains", Box::pin(services::plan_work(shared.clone(), drains_asked))),
-            (
-                "former-clients",
-                Box::pin(services::watch_former_clients(shared.clone())),
-            ),
+            ("former-clients", Box::pin(services::watch_former_clients(shared.clone()))),
             ("redis-settings", Box::pin(services::roll_out(shared.clone()))),
-            (
-                "redis-settings-queries",
-                Box::pin(services::answer_queries(shared.clone(), queries_asked)),
-            ),
+            ("redis-settings-queries", Box::pin(services::answer_queries(shared.clone(), queries_asked))),
         ];
         for (name, service) in services {
             parts.tasks.spawn_until_stopped(name, service);
         }
-        Arc::new(LeaderRequestHandler {
-            shared,
-            group_requests: asks,
-            fleets,
-            drains,
-            queries,
-        })
+        Arc::new(LeaderRequestHandler { shared, group_requests: asks, fleets, drains, queries })
     }
 }
 

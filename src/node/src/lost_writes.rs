@@ -51,11 +51,7 @@ impl LostWritesFolder {
     /// writes always get the same file name.
     pub(super) fn save(&self, group: &Group, address: Address, fork: &Fork) -> LostWritesFileWriter {
         let letter = |letter: char| {
-            if letter.is_ascii_alphanumeric() || letter == '-' {
-                letter
-            } else {
-                '_'
-            }
+            if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' }
         };
         let name: String = group.name.as_str().chars().take(NAME_MAX).map(letter).collect();
         let (ip, port) = (address.ip.to_string().replace(':', "_"), address.port);
@@ -63,11 +59,7 @@ impl LostWritesFolder {
         let (parts, waiting) = mpsc::channel(WAITING_MAX);
         let (folder, name) = (self.clone(), file.clone());
         let written = tokio::task::spawn_blocking(move || folder.write(&name, waiting));
-        LostWritesFileWriter {
-            file,
-            chunks: parts,
-            written,
-        }
+        LostWritesFileWriter { file, chunks: parts, written }
     }
 
     /// Writes chunks to a file until an empty chunk ends it. Returns false if there was no data.
@@ -91,9 +83,7 @@ impl LostWritesFolder {
             size += part.len() as u64;
             if size > self.bytes_max {
                 let limit = self.bytes_max;
-                return Err(io::Error::other(format!(
-                    "the lost writes exceed the limit of {limit} bytes"
-                )));
+                return Err(io::Error::other(format!("the lost writes exceed the limit of {limit} bytes")));
             }
             self.make_room(size, path)?;
             file.write_all(&part)?;
@@ -115,9 +105,7 @@ impl LostWritesFolder {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            let is_ours = path
-                .extension()
-                .is_some_and(|ending| ending == &ENDING[1..] || ending == &UNFINISHED[1..]);
+            let is_ours = path.extension().is_some_and(|ending| ending == &ENDING[1..] || ending == &UNFINISHED[1..]);
             if is_ours && found.is_file() && path != own {
                 files.push((found.modified()?, found.len(), path));
             }
@@ -162,12 +150,7 @@ impl LostWritesFileWriter {
 }
 
 fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 #[cfg(test)]
@@ -223,12 +206,7 @@ mod tests {
             write(&folder, name, &[text, ""]).unwrap();
             let seconds = if name == "c.resp" { 1 } else { 2 };
             let at = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
-            File::options()
-                .write(true)
-                .open(folder.path.join(name))
-                .unwrap()
-                .set_modified(at)
-                .unwrap();
+            File::options().write(true).open(folder.path.join(name)).unwrap().set_modified(at).unwrap();
         }
         let exists = |name: &str| folder.path.join(name).exists();
         assert_eq!(["a.resp", "b.resp", "c.resp"].map(exists), [true, true, false]);

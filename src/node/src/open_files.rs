@@ -56,15 +56,8 @@ impl FdBudget {
     /// Raises the soft limit to what the configuration may need, as far as the hard limit allows.
     pub fn new(config: &ServeConfig) -> Self {
         let configured = config.limits;
-        let http = config
-            .http_listen
-            .map_or(0, |_| SLOTS_PER_WAITING * HTTP_CONNECTIONS_MAX);
-        let mut files = Self {
-            configured,
-            http: http as u64,
-            allowed: 0,
-            logged: configured.connections_max,
-        };
+        let http = config.http_listen.map_or(0, |_| SLOTS_PER_WAITING * HTTP_CONNECTIONS_MAX);
+        let mut files = Self { configured, http: http as u64, allowed: 0, logged: configured.connections_max };
         files.allow_for(FleetSize::default());
         files
     }
@@ -79,11 +72,7 @@ impl FdBudget {
     /// descriptors.
     pub fn limits(&self) -> Limits {
         let (connections_max, connections_reserve) = self.connections(FleetSize::default());
-        Limits {
-            connections_max,
-            connections_reserve,
-            ..self.configured
-        }
+        Limits { connections_max, connections_reserve, ..self.configured }
     }
 
     /// Keeps adjusting the client connection limit to the number of instances while the node runs.
@@ -119,11 +108,7 @@ impl FdBudget {
     fn connections(&self, fleet: FleetSize) -> (usize, usize) {
         let (configured, reserve) = (self.configured.connections_max, self.configured.connections_reserve);
         let count = connections(self.allowed, fleet).min(configured as u64) as usize;
-        let reserve = if count < configured {
-            reserve.min(count / 4)
-        } else {
-            reserve
-        };
+        let reserve = if count < configured { reserve.min(count / 4) } else { reserve };
         (count, reserve)
     }
 
@@ -149,10 +134,7 @@ fn allow(wanted: u64) -> u64 {
     if allowed >= reachable {
         return allowed;
     }
-    let raised = Rlimit {
-        current: Some(reachable),
-        maximum,
-    };
+    let raised = Rlimit { current: Some(reachable), maximum };
     match setrlimit(Resource::Nofile, raised) {
         Ok(()) => reachable,
         Err(error) => {
@@ -220,22 +202,13 @@ mod tests {
     const NODES: u64 = 3;
 
     fn fit(allowed: u64, instances: u64) -> u64 {
-        connections(
-            allowed,
-            FleetSize {
-                nodes: NODES,
-                instances,
-            },
-        )
+        connections(allowed, FleetSize { nodes: NODES, instances })
     }
 
     #[test]
     fn clients_get_the_descriptors_that_remain() {
         for (allowed, instances) in [(300, 4), (1_024, 30), (4_096, 300), (65_536, 3_000)] {
-            let fleet = FleetSize {
-                nodes: NODES,
-                instances,
-            };
+            let fleet = FleetSize { nodes: NODES, instances };
             let all = fit(allowed, instances) + besides_clients(over_limit_max(allowed), fleet);
             assert_eq!(all, allowed, "{allowed} files, {instances} instances");
         }

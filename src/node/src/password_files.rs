@@ -36,22 +36,10 @@ struct PasswordFile {
 impl PasswordFiles {
     pub(crate) fn of(config: &ServeConfig) -> Self {
         let file = |path: &Option<PathBuf>, option, user, rules| {
-            Some(PasswordFile {
-                path: path.clone()?,
-                option,
-                user,
-                rules,
-                added: None,
-                is_unreadable: false,
-            })
+            Some(PasswordFile { path: path.clone()?, option, user, rules, added: None, is_unreadable: false })
         };
         let files = [
-            file(
-                &config.default_password_file,
-                "default-password-file",
-                UserName::DEFAULT,
-                "",
-            ),
+            file(&config.default_password_file, "default-password-file", UserName::DEFAULT, ""),
             file(&config.run_password_file, "run-password-file", RUN_USER, RUN_RULES),
         ];
         Self(files.into_iter().flatten().collect())
@@ -95,10 +83,7 @@ impl PasswordFile {
         };
         Some(Command::SetUser {
             name,
-            rules: rules
-                .into_iter()
-                .flat_map(|rule| AclRule::new(rule.as_bytes()))
-                .collect(),
+            rules: rules.into_iter().flat_map(|rule| AclRule::new(rule.as_bytes())).collect(),
         })
     }
 
@@ -113,10 +98,7 @@ impl PasswordFile {
             return;
         };
         // The leader refuses this if users have changed since, so a lagging node cannot enable a user that was just disabled.
-        let requester = Requester {
-            users: Some(state.header().users_changed),
-            by: None,
-        };
+        let requester = Requester { users: Some(state.header().users_changed), by: None };
         if let Ok(reply) = handle.write_for(Write::Command(command), requester).await
             && reply.rejection().is_none()
         {

@@ -84,10 +84,7 @@ pub fn reset_password(
     password: PasswordHash,
     by: Author,
 ) -> Result<(), PasswordResetError> {
-    let unwritable = |error| PasswordResetError::Unwritable {
-        dir: dir.to_owned(),
-        error,
-    };
+    let unwritable = |error| PasswordResetError::Unwritable { dir: dir.to_owned(), error };
     match fs::metadata(dir.join(MARKER)) {
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(unwritable(error)),
@@ -108,9 +105,7 @@ pub fn reset_password(
         if let Ok(Some(reply)) = take::<PasswordResetReply>(dir, REPLY)
             && reply.id == request.id
         {
-            return reply
-                .fault
-                .map_or(Ok(()), |fault| Err(PasswordResetError::Refused(fault)));
+            return reply.fault.map_or(Ok(()), |fault| Err(PasswordResetError::Refused(fault)));
         }
         let waited_ms = clock.now().since(asked_at);
         // Removing the request succeeds only if no node has picked it up.
@@ -168,14 +163,8 @@ async fn replace(node: &Node, request: &PasswordResetRequest) -> Result<(), Stri
         rules.extend(["allkeys", "allchannels", "+@all"]);
     }
     let rules: Result<Vec<AclRule>, _> = rules.into_iter().map(|rule| AclRule::new(rule.as_bytes())).collect();
-    let command = Command::SetUser {
-        name: request.user.clone(),
-        rules: rules.map_err(|fault| fault.to_string())?,
-    };
-    let requester = Requester {
-        users: None,
-        by: request.by.clone(),
-    };
+    let command = Command::SetUser { name: request.user.clone(), rules: rules.map_err(|fault| fault.to_string())? };
+    let requester = Requester { users: None, by: request.by.clone() };
     match node.handle().write_for(Write::Command(command), requester).await {
         Ok(reply) => reply.rejection().map_or(Ok(()), |rejection| Err(rejection.to_string())),
         Err(WriteError::NoLeader) => {

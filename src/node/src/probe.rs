@@ -145,10 +145,7 @@ impl Probe {
     pub fn start(parts: ProbeParts) -> io::Result<Self> {
         let shared = Arc::new(ProbeState {
             runtime: Runtime::start_batching("cfgserver-probe", BATCH_DELAY, BATCH_FROM_TASKS)?,
-            link_name: Mutex::new((
-                0,
-                parts.board.state().own_cluster().side.probe_name(&parts.my_id).into(),
-            )),
+            link_name: Mutex::new((0, parts.board.state().own_cluster().side.probe_name(&parts.my_id).into())),
             my_id: parts.my_id,
             health: Mutex::new(NodeHealth::new(parts.settings.stall_ms, parts.clock.now())),
             info_layouts: Mutex::default(),

@@ -74,11 +74,7 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
         let news = lock(&board.known_proxies).take_unsent(clock.now());
         let mut knows_ours = present.leader.is_some();
         if let Some(proxies) = news {
-            let request = Box::new(ProxyRequest::Seen {
-                node,
-                proxies,
-                is_first,
-            });
+            let request = Box::new(ProxyRequest::Seen { node, proxies, is_first });
             if handle.write(Write::Proxies(request)).await.is_err() {
                 lock(&board.known_proxies).mark_unsent();
                 knows_ours = false;

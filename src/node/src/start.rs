@@ -95,10 +95,7 @@ impl Node {
             }
             None => {}
         }
-        let hub = Arc::new(EventHub::with_queue_limit(
-            board.clone(),
-            config.limits.subscriber_queue_bytes,
-        ));
+        let hub = Arc::new(EventHub::with_queue_limit(board.clone(), config.limits.subscriber_queue_bytes));
         let protection = protection::of_node(config, parts.store.as_ref(), parts.directory.as_deref())
             .context("cannot record in the data directory that the new cluster is protected")?;
         let options = StartOptions {
@@ -130,10 +127,7 @@ impl Node {
             listen: config.listen.to_string(),
             started: clock.now(),
             process_id: std::process::id(),
-            config_file: config
-                .config_file
-                .as_ref()
-                .map_or_else(String::new, |path| path.display().to_string()),
+            config_file: config.config_file.as_ref().map_or_else(String::new, |path| path.display().to_string()),
             executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
             denies_scripts: config.deny_scripts_reconfig,
             write_ms: config.limits.write_timeout.as_millis() as u64,
@@ -217,40 +211,23 @@ impl Node {
             let storing = crate::outside_address::store(board.clone(), handle.clone(), address.to_string(), clock);
             tasks.spawn("outside address", until(tasks.stopping(), storing));
         }
-        let listener_mode = if config.strict_sentinel {
-            ListenerMode::StrictSentinel
-        } else {
-            ListenerMode::Default
-        };
+        let listener_mode = if config.strict_sentinel { ListenerMode::StrictSentinel } else { ListenerMode::Default };
         tasks.spawn("certificates", tls.clone().watch_files(clock, tasks.stopping()));
-        let policy = if config.tls.is_required {
-            TlsPolicy::Required
-        } else {
-            TlsPolicy::Accepted
-        };
+        let policy = if config.tls.is_required { TlsPolicy::Required } else { TlsPolicy::Accepted };
         let ports = parts.ports;
         let mut listeners = vec![(ports.main.listen()?.with_tls(&tls, policy), listener_mode)];
         if let Some(port) = ports.tls {
             listeners.push((port.listen()?.with_tls(&tls, TlsPolicy::Required), listener_mode));
         }
         if let Some(port) = ports.outside {
-            let policy = if config.tls.listen.is_some() {
-                TlsPolicy::Required
-            } else {
-                policy
-            };
+            let policy = if config.tls.listen.is_some() { TlsPolicy::Required } else { policy };
             listeners.push((port.listen()?.with_tls(&tls, policy), ListenerMode::Outside));
         }
         if let Some(port) = ports.proxy {
             listeners.push((port.listen()?, ListenerMode::LegacyProxy));
         }
         let open = unless_taken(ports.http.map(Port::listen).transpose())?.flatten();
-        let http = config.http_listen.map(|address| HttpPort {
-            address,
-            open,
-            tls: tls.clone(),
-            policy,
-        });
+        let http = config.http_listen.map(|address| HttpPort { address, open, tls: tls.clone(), policy });
         let server = Server::start(ServerParts {
             listeners,
             http,
@@ -261,10 +238,7 @@ impl Node {
             peers: Arc::new(acceptor),
             clock,
             tasks: tasks.clone(),
-            options: ServerOptions {
-                over_limit_max: parts.over_limit_max,
-                ..server_options(config)
-            },
+            options: ServerOptions { over_limit_max: parts.over_limit_max, ..server_options(config) },
         })?;
         // Log the addresses as they were configured: with only `--tls-listen`, `config.listen` is the TLS address.
         let plain = (!config.tls.is_required).then_some(config.listen);
@@ -274,13 +248,7 @@ impl Node {
             tls_listen = shown(tls), proxy_listen = shown(config.proxy_listen), http_listen = shown(config.http_listen), data_dir = %config.data_dir.display(),
             version = env!("CARGO_PKG_VERSION"), "serving"
         );
-        Ok(Self {
-            clock,
-            tasks,
-            board,
-            handle,
-            server,
-        })
+        Ok(Self { clock, tasks, board, handle, server })
     }
 
     pub fn clock(&self) -> Clock {
@@ -353,9 +321,7 @@ fn formation(config: &ServeConfig) -> RaftBootstrap {
 /// Returns the cluster secret in all forms that peers may use, including the previous secret.
 fn cluster_secret(config: &ServeConfig) -> Option<Secret> {
     let secrets = [&config.secret, &config.previous_secret].into_iter().flatten();
-    secrets
-        .map(|secret| Secret::new(secret.bytes()).with_raw_form(secret.as_saved()))
-        .reduce(Secret::with_previous)
+    secrets.map(|secret| Secret::new(secret.bytes()).with_raw_form(secret.as_saved())).reduce(Secret::with_previous)
 }
 
 fn probe_settings(config: &ServeConfig) -> ProbeSettings {

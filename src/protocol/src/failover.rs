@@ -26,9 +26,7 @@ pub fn group_to_be_managed(state: &State, command: &Command) -> Option<GroupName
         return None;
     };
     let group = state.group_named(name.as_str())?;
-    let mut modes = settings
-        .iter()
-        .filter(|setting| settings::belongs_to_row(&MODE, setting));
+    let mut modes = settings.iter().filter(|setting| settings::belongs_to_row(&MODE, setting));
     let (mode, None) = (modes.next()?, modes.next()) else {
         return None;
     };
@@ -66,11 +64,7 @@ mod tests {
         assert_eq!(managed(&state, &[GroupMode::Manage]), None, "there is no such group");
         apply(&mut state, &Entry::new(monitor, Timestamp(1)));
         assert_eq!(managed(&state, &[GroupMode::Manage]), Some(name.clone()));
-        assert_eq!(
-            managed(&state, &[GroupMode::Manage, GroupMode::Manage]),
-            None,
-            "it insists"
-        );
+        assert_eq!(managed(&state, &[GroupMode::Manage, GroupMode::Manage]), None, "it insists");
         assert_eq!(managed(&state, &[GroupMode::Observe]), None);
         assert_eq!(managed(&state, &[]), None);
     }

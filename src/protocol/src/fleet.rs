@@ -159,16 +159,12 @@ impl Fleet {
     /// Returns the file's passwords, which must not appear in any message.
     pub fn secrets(&self) -> impl Iterator<Item = &Password> {
         let groups = self.groups.values().map(|group| &group.own);
-        let own = std::iter::once(&self.defaults)
-            .chain(self.pool_settings.values())
-            .chain(groups);
+        let own = std::iter::once(&self.defaults).chain(self.pool_settings.values()).chain(groups);
         let of_clusters = self.redis_clusters.values().flat_map(|cluster| &cluster.settings);
-        own.flat_map(|own| &own.settings)
-            .chain(of_clusters)
-            .filter_map(|setting| match setting {
-                Setting::AuthPass(password) | Setting::OtherAuthPass(password) => Some(password),
-                _ => None,
-            })
+        own.flat_map(|own| &own.settings).chain(of_clusters).filter_map(|setting| match setting {
+            Setting::AuthPass(password) | Setting::OtherAuthPass(password) => Some(password),
+            _ => None,
+        })
     }
 }
 

@@ -90,8 +90,7 @@ impl JoinedRow {
     pub fn add_reports(&mut self, keepers: &[KeeperRow]) {
         for keeper in keepers.iter().filter(|keeper| keeper.silent_ms.is_none()) {
             if let Some(report) = keeper.report.joined.get(&self.name) {
-                self.keepers
-                    .extend((report.assigned() > 0).then(|| keeper.report.address.to_string()));
+                self.keepers.extend((report.assigned() > 0).then(|| keeper.report.address.to_string()));
                 self.report.merge(report);
             }
         }
@@ -148,10 +147,7 @@ impl JoinedStatus {
             for server in all.flat_map(|pool| &pool.config.servers) {
                 groups.entry(server.group.clone()).or_default();
             }
-            StreamCheckReport {
-                until: wanted.until,
-                groups,
-            }
+            StreamCheckReport { until: wanted.until, groups }
         });
         Self { joined, check }
     }

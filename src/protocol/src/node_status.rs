@@ -113,11 +113,7 @@ impl NodeStatus {
     /// one.
     pub fn release_of(&self, id: NodeId) -> Option<Release> {
         let is_peer = |peer: &&PeerStatus| peer.id == id;
-        if id == self.id {
-            Some(Release::CURRENT)
-        } else {
-            self.peers.iter().find(is_peer)?.release
-        }
+        if id == self.id { Some(Release::CURRENT) } else { self.peers.iter().find(is_peer)?.release }
     }
 
     /// Returns a warning about what remote clients may do without a password. `None` if they cannot
@@ -183,11 +179,7 @@ mod tests {
     fn a_port_is_exposed_to_other_machines_as_long_as_no_password_is_needed() {
         let exposure = |listen: &str, protected, users: &Users| {
             let listen = listen.to_owned();
-            let status = NodeStatus {
-                listen,
-                protected,
-                ..NodeStatus::default()
-            };
+            let status = NodeStatus { listen, protected, ..NodeStatus::default() };
             status.exposure(users).map(|warning| warning.contains("can read"))
         };
         let open = Users::default();
@@ -202,11 +194,7 @@ mod tests {
         }
         assert_eq!(exposure("0.0.0.0:1", true, &open), Some(true));
         let mut closed = Users::default();
-        let off = closed.preview_rules(
-            &UserName::default(),
-            &[AclRule::new(b"off").unwrap()],
-            &PermissiveVocabulary,
-        );
+        let off = closed.preview_rules(&UserName::default(), &[AclRule::new(b"off").unwrap()], &PermissiveVocabulary);
         closed.put(UserName::default(), off.unwrap());
         assert_eq!(exposure("0.0.0.0:1", false, &closed), None);
     }

@@ -99,30 +99,13 @@ pub struct MonitorByHostName {
 impl MonitorByHostName {
     /// Converts the request into a command, with the primary resolved to `ip`.
     pub fn into_command(self, ip: IpAddr) -> Command {
-        let primary = Address {
-            ip: ip.to_canonical(),
-            port: self.port,
-        };
-        let Self {
-            name, quorum, settings, ..
-        } = self;
+        let primary = Address { ip: ip.to_canonical(), port: self.port };
+        let Self { name, quorum, settings, .. } = self;
         let host = Some(self.host);
         if self.configures {
-            Command::Configure {
-                name,
-                primary,
-                host,
-                quorum,
-                settings,
-            }
+            Command::Configure { name, primary, host, quorum, settings }
         } else {
-            Command::Monitor {
-                name,
-                primary,
-                host,
-                quorum,
-                settings,
-            }
+            Command::Monitor { name, primary, host, quorum, settings }
         }
     }
 }
@@ -207,10 +190,7 @@ impl WriteReply {
     /// Returns the revision that an accepted command produced, or found already in place.
     pub fn done_at(&self) -> Option<Revision> {
         match self {
-            Self::Outcome {
-                outcome: CommandOutcome::Done { revision },
-                ..
-            } => Some(*revision),
+            Self::Outcome { outcome: CommandOutcome::Done { revision }, .. } => Some(*revision),
             _ => None,
         }
     }
@@ -218,10 +198,7 @@ impl WriteReply {
     /// Returns why the state machine rejected the command, if it did.
     pub fn rejection(&self) -> Option<&Rejection> {
         match self {
-            Self::Outcome {
-                outcome: CommandOutcome::Rejected(rejection),
-                ..
-            } => Some(rejection),
+            Self::Outcome { outcome: CommandOutcome::Rejected(rejection), .. } => Some(rejection),
             _ => None,
         }
     }

@@ -36,9 +36,7 @@ impl HostShards {
                 Some(picture) => shards.add(cluster, &picture, host, drain),
                 None => {
                     shards.nodes += cluster.nodes_on(host).count();
-                    shards
-                        .blockers
-                        .push((cluster.name.to_string(), "its state is not known yet".to_owned()));
+                    shards.blockers.push((cluster.name.to_string(), "its state is not known yet".to_owned()));
                 }
             }
         }
@@ -53,10 +51,7 @@ impl HostShards {
         };
         self.remaining += left as u64;
         if left > 0 || cluster.work.moving.is_some() {
-            let why = picture
-                .waits
-                .first()
-                .map_or("a switchover is in progress", String::as_str);
+            let why = picture.waits.first().map_or("a switchover is in progress", String::as_str);
             self.blockers.push((cluster.name.to_string(), why.to_owned()));
         }
         for (id, node) in here() {
@@ -75,11 +70,8 @@ impl HostShards {
             // because a new run id is what shows the reboot.
             let is_off = drain.is_active() && node.down_ms().is_some();
             let is_recorded = run_id == cluster.nodes.get(id).and_then(|known| known.run_id.as_ref());
-            let fault = fault
-                .or((!is_recorded).then_some("restarted, not checked yet"))
-                .filter(|_| !is_off);
-            self.blockers
-                .extend(fault.map(|why| (node.address.to_string(), why.to_owned())));
+            let fault = fault.or((!is_recorded).then_some("restarted, not checked yet")).filter(|_| !is_off);
+            self.blockers.extend(fault.map(|why| (node.address.to_string(), why.to_owned())));
         }
     }
 }

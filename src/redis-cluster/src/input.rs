@@ -60,11 +60,8 @@ impl<'a> ClusterInput<'a> {
 
     pub(super) fn missing_primary_except(&self, is_exempt: impl Fn(ShardNumber) -> bool) -> Option<String> {
         // A returned former primary has outdated keys, and claims their slots until it learns of its successor.
-        let mut nodes = self
-            .snapshot
-            .nodes
-            .iter()
-            .filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
+        let mut nodes =
+            self.snapshot.nodes.iter().filter(|(id, node)| node.shard.is_some() && !self.snapshot.is_primary(id));
         let former = nodes.find(|(_, node)| node.report().is_some_and(|its| its.view.own.primary.is_none()));
         let former =
             former.map(|(_, node)| format!("{} does not know yet that it was replaced as primary", node.address));
@@ -73,23 +70,13 @@ impl<'a> ClusterInput<'a> {
     }
 
     fn absent_primary(&self, is_there: impl Fn(ShardNumber, &ObservedClusterNode) -> bool) -> Option<String> {
-        let (shard, _, node) = self
-            .snapshot
-            .primaries()
-            .find(|(shard, _, node)| !is_there(*shard, node))?;
-        let what = if node.is_up() {
-            "is flagged as failing by other nodes"
-        } else {
-            "is not responding"
-        };
+        let (shard, _, node) = self.snapshot.primaries().find(|(shard, _, node)| !is_there(*shard, node))?;
+        let what = if node.is_up() { "is flagged as failing by other nodes" } else { "is not responding" };
         let advice = match self.is_stuck(shard) {
             true => format!("; {}", way_out(self, shard)),
             false => String::new(),
         };
-        Some(format!(
-            "{}, the primary of shard {shard}, {what}{advice}",
-            node.address
-        ))
+        Some(format!("{}, the primary of shard {shard}, {what}{advice}", node.address))
     }
 
     pub(super) fn is_drained(&self, address: Address) -> bool {
@@ -144,10 +131,7 @@ impl<'a> ClusterInput<'a> {
         }
         let mut primaries = picture.primaries();
         if let Some((.., node)) = primaries.find(|(_, id, _)| picture.disagreeing.contains(id)) {
-            return Some(format!(
-                "{} disagrees with other nodes about slots or nodes",
-                node.address
-            ));
+            return Some(format!("{} disagrees with other nodes about slots or nodes", node.address));
         }
         let epochs = picture.primaries().filter_map(|(.., node)| node.report());
         let mut epochs = epochs.map(|answers| answers.info.current_epoch);
@@ -158,26 +142,20 @@ impl<'a> ClusterInput<'a> {
 
     /// Returns the highest `cluster_current_epoch` of the nodes that answer.
     pub(super) fn epoch(&self) -> u64 {
-        let epochs = self
-            .snapshot
-            .reachable_nodes()
-            .map(|(_, answers)| answers.info.current_epoch);
+        let epochs = self.snapshot.reachable_nodes().map(|(_, answers)| answers.info.current_epoch);
         epochs.max().unwrap_or(0)
     }
 
     /// Returns why repairs must wait: they need a reply from every node that is not down.
     pub(super) fn unknown_node_blocker(&self) -> Option<String> {
         let node = self.snapshot.unknown_node();
-        node.map(|node| format!("the state of {} is unknown", node.address))
-            .or_else(|| self.unresolved_name())
+        node.map(|node| format!("the state of {} is unknown", node.address)).or_else(|| self.unresolved_name())
     }
 
     /// Returns why the snapshot is incomplete: a node announces a host name that does not resolve.
     pub fn unresolved_name(&self) -> Option<String> {
         let name = self.snapshot.unresolved_names().next()?;
-        Some(format!(
-            "a node announces the host name {name} (cluster-announce-ip), which cfgserver cannot resolve"
-        ))
+        Some(format!("a node announces the host name {name} (cluster-announce-ip), which cfgserver cannot resolve"))
     }
 
     /// Returns the spares, and the instances that answer in place of dead nodes.

@@ -66,13 +66,10 @@ impl JoinTimeouts {
                 }
             }
         }
-        self.refusing
-            .retain(|id, _| cluster.work.claimed_spares().any(|(claimed, _)| claimed == id));
+        self.refusing.retain(|id, _| cluster.work.claimed_spares().any(|(claimed, _)| claimed == id));
         self.failed.retain(|_, (.., at)| now.since(*at) < PASSED_OVER_MS);
         let failed = self.failed.iter();
-        picture.failed_joins = failed
-            .map(|(address, (id, why, _))| (*address, (id.clone(), why.clone())))
-            .collect();
+        picture.failed_joins = failed.map(|(address, (id, why, _))| (*address, (id.clone(), why.clone()))).collect();
     }
 }
 
@@ -80,10 +77,7 @@ impl JoinTimeouts {
 fn stages(picture: &RedisClusterSnapshot, own: &ClusterNodeReport, was_meeting: bool) -> Vec<(JoinStage, DurationMs)> {
     let connect_ms = CONNECT_MS.max(picture.node_timeout_ms.saturating_mul(CONNECT_TIMEOUTS));
     let id = &own.view.id;
-    if picture
-        .reachable_nodes()
-        .any(|(node, its)| !node.is_suspected && its.view.line(id).is_none())
-    {
+    if picture.reachable_nodes().any(|(node, its)| !node.is_suspected && its.view.line(id).is_none()) {
         let has_begun = was_meeting || own.view.has_handshake || !own.view.others.is_empty();
         return Vec::from_iter(has_begun.then_some((JoinStage::Meeting, connect_ms)));
     }

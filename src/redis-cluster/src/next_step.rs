@@ -166,12 +166,9 @@ impl OrderKind {
                 let ends = slots.ranges().flat_map(<[u16; 2]>::from).map(|slot| slot.to_string());
                 match way {
                     AtomicMigrationProtocol::Redis => [texts(&["MIGRATION", "IMPORT"]), ends.collect()].concat(),
-                    AtomicMigrationProtocol::Valkey => [
-                        texts(&["MIGRATESLOTS", "SLOTSRANGE"]),
-                        ends.collect(),
-                        texts(&["NODE", to.as_str()]),
-                    ]
-                    .concat(),
+                    AtomicMigrationProtocol::Valkey => {
+                        [texts(&["MIGRATESLOTS", "SLOTSRANGE"]), ends.collect(), texts(&["NODE", to.as_str()])].concat()
+                    }
                 }
             }
             Self::CancelMigration(AtomicMigrationProtocol::Redis) => texts(&["MIGRATION", "CANCEL", "ALL"]),
@@ -219,27 +216,17 @@ impl ClusterDecision {
     }
 
     pub(super) fn order(orders: Vec<ClusterOrder>) -> Self {
-        Self::Step(ClusterStep {
-            orders,
-            ..ClusterStep::default()
-        })
+        Self::Step(ClusterStep { orders, ..ClusterStep::default() })
     }
 
     pub(super) fn job(job: SlotJob) -> Self {
         let job = Some(Box::new(job));
-        Self::Step(ClusterStep {
-            job,
-            ..ClusterStep::default()
-        })
+        Self::Step(ClusterStep { job, ..ClusterStep::default() })
     }
 
     pub(super) fn record_and_order(work: ClusterWork, orders: Vec<ClusterOrder>) -> Self {
         let work = Some(Box::new(work));
-        Self::Step(ClusterStep {
-            work,
-            orders,
-            job: None,
-        })
+        Self::Step(ClusterStep { work, orders, job: None })
     }
 
     /// Replaces this decision with the blocker that `against` returns, if any, unless there is
@@ -257,9 +244,9 @@ impl ClusterDecision {
         match self {
             Self::Step(_) => self,
             Self::Idle => other(),
-            Self::Blocked(_) | Self::InProgress(_) => Some(other())
-                .filter(|other| matches!(other, Self::Step(_)))
-                .unwrap_or(self),
+            Self::Blocked(_) | Self::InProgress(_) => {
+                Some(other()).filter(|other| matches!(other, Self::Step(_))).unwrap_or(self)
+            }
         }
     }
 }
@@ -284,13 +271,7 @@ pub fn next_step(input: &ClusterInput<'_>, was_ordered: bool) -> ClusterDecision
         return next.unless(|| input.orders_blocker());
     }
     let planned = || primary::next(input).or_else(|| replace::next(input));
-    let next = || match input
-        .cluster
-        .work
-        .slots
-        .as_ref()
-        .and_then(|slots| Some((slots, slots.batch.as_ref()?)))
-    {
+    let next = || match input.cluster.work.slots.as_ref().and_then(|slots| Some((slots, slots.batch.as_ref()?))) {
         Some((slots, batch)) => slots::continue_batch(input, slots, batch),
         None => planned().unless(|| input.instability()).or_else(|| slots::next(input)),
     };

@@ -45,9 +45,7 @@ pub fn ranked_candidates<'a>(
         })
         .collect();
     all.sort_by_cached_key(|(id, node, against)| {
-        let on_its_host = picture
-            .primaries()
-            .filter(|(.., other)| other.address.ip == node.address.ip);
+        let on_its_host = picture.primaries().filter(|(.., other)| other.address.ip == node.address.ip);
         (
             against.is_some(),
             left_behind(input, shard, id).is_some(),
@@ -68,10 +66,7 @@ fn reluctance(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) 
     let own = input.snapshot.nodes.get(id)?.report().filter(|_| !is_named)?;
     let abstains = |its: &ClusterNodeReport| its.settings.replica_no_failover == Some(true);
     let is_barred = |its: &ClusterNodeReport| its.instance_info.priority == Some(0);
-    let mut others = input
-        .snapshot
-        .replicas(shard)
-        .filter(|(_, node)| !input.is_drained(node.address));
+    let mut others = input.snapshot.replicas(shard).filter(|(_, node)| !input.is_drained(node.address));
     let has_other = others.any(|(_, node)| node.report().is_some_and(|its| !abstains(its) && !is_barred(its)));
     let setting = match is_barred(own) {
         true => "replica-priority 0",
@@ -95,12 +90,8 @@ fn late_gossip(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId)
     let picture = input.snapshot;
     let ((primary_id, primary), node) = (picture.primary(shard)?, picture.nodes.get(id)?);
     // A voter ignores the vote request of a node that it considers a primary, or failed.
-    let knows_it = |voter: &ClusterNodeReport| {
-        voter
-            .view
-            .line(id)
-            .is_some_and(|line| line.primary.as_ref() == Some(primary_id))
-    };
+    let knows_it =
+        |voter: &ClusterNodeReport| voter.view.line(id).is_some_and(|line| line.primary.as_ref() == Some(primary_id));
     let mut voters = picture.primaries().filter_map(|(.., voter)| voter.report());
     if !voters.all(knows_it) || node.is_suspected {
         return Some("is not yet known as a replica to all primaries");
@@ -124,20 +115,12 @@ pub(super) fn ineligibility(
     let Some(answers) = node.report() else {
         return Some("is not responding".to_owned());
     };
-    let (info, is_its) = (
-        &answers.instance_info,
-        answers.view.own.primary.as_ref() == Some(primary_id),
-    );
+    let (info, is_its) = (&answers.instance_info, answers.view.own.primary.as_ref() == Some(primary_id));
     let Some(of_primary) = primary.info().filter(|_| is_its && node.is_in_sync_with(primary)) else {
         return Some("is not in sync".to_owned());
     };
     let behind = of_primary.primary_offset.saturating_sub(info.replica_offset);
-    let leaves = input
-        .cluster
-        .work
-        .replacing
-        .as_ref()
-        .is_some_and(|replacing| replacing.old == *id);
+    let leaves = input.cluster.work.replacing.as_ref().is_some_and(|replacing| replacing.old == *id);
     if input.is_drained(node.address) {
         Some("is on a drained host".to_owned())
     } else if leaves {
@@ -156,25 +139,15 @@ fn lasting_fault(
     id: &ClusterNodeId,
     purpose: ShardMovePurpose,
 ) -> Option<String> {
-    let (info, of_primary) = (
-        input.snapshot.nodes.get(id)?.info()?,
-        input.snapshot.primary(shard)?.1.info()?,
-    );
+    let (info, of_primary) = (input.snapshot.nodes.get(id)?.info()?, input.snapshot.primary(shard)?.1.info()?);
     let is_in_sync = input.snapshot.in_sync_replicas(shard).any(|(copy, _)| copy == id);
     let unfit = blocker_after_catch_up(info, of_primary).filter(|_| is_in_sync);
     let too_new = || {
         let other = left_behind(input, shard, id).or_else(|| {
             let stays = !of_primary.release.can_replicate_from(&info.release);
-            input
-                .snapshot
-                .primary(shard)
-                .map(|(_, primary)| primary)
-                .filter(|_| stays)
+            input.snapshot.primary(shard).map(|(_, primary)| primary).filter(|_| stays)
         })?;
-        Some(format!(
-            "runs {}, which {} could not replicate from",
-            info.release, other.address
-        ))
+        Some(format!("runs {}, which {} could not replicate from", info.release, other.address))
     };
     let too_new = || too_new().filter(|_| purpose == ShardMovePurpose::Stay);
     let dropped = || Some(dropped_keys(input.snapshot, input.snapshot.nodes.get(id)?)?.to_string());
@@ -189,10 +162,7 @@ fn left_behind<'a>(
 ) -> Option<&'a ObservedClusterNode> {
     let release = &input.snapshot.nodes.get(id)?.info()?.release;
     let mut replicas = input.snapshot.replicas(shard).map(|(_, node)| node);
-    replicas.find(|node| {
-        node.info()
-            .is_some_and(|info| !info.release.can_replicate_from(release))
-    })
+    replicas.find(|node| node.info().is_some_and(|info| !info.release.can_replicate_from(release)))
 }
 
 /// Returns how long a switchover to this replica must still wait after the last role change in its
@@ -211,10 +181,7 @@ pub(super) fn cooldown_ms(input: &ClusterInput<'_>, shard: ShardNumber, replica:
     };
     let lineage = of_primary.instance_info.lineage.as_ref();
     let never_moved = !own.info.has_requested_votes && lineage.is_some_and(|lineage| lineage.replid2.is_none());
-    let mut releases = input
-        .snapshot
-        .reachable_nodes()
-        .map(|(_, answers)| &answers.instance_info.release);
+    let mut releases = input.snapshot.reachable_nodes().map(|(_, answers)| &answers.instance_info.release);
     if never_moved || releases.all(|release| release.has_no_election_cooldown()) {
         return 0;
     }
@@ -240,18 +207,10 @@ pub(super) fn reason_to_wait(
     let (_, primary) = input.snapshot.primary(shard)?;
     let migrates = |answers: &ClusterNodeReport| answers.is_migrating || !answers.view.marks.is_empty();
     if primary.report().is_some_and(migrates) {
-        return Some(ClusterDecision::Blocked(format!(
-            "shard {shard}: its slots are open or being migrated"
-        )));
+        return Some(ClusterDecision::Blocked(format!("shard {shard}: its slots are open or being migrated")));
     }
     let at = |ms: DurationMs| until(Timestamp(input.times.wall.0.saturating_add(ms)), input.times.wall);
-    if let Some(given_up) = input
-        .cluster
-        .work
-        .given_up
-        .as_ref()
-        .filter(|given_up| given_up.until > input.times.log)
-    {
+    if let Some(given_up) = input.cluster.work.given_up.as_ref().filter(|given_up| given_up.until > input.times.log) {
         let (why, name) = (&given_up.why, &input.cluster.name);
         let end = at(given_up.until.0 - input.times.log.0);
         return Some(ClusterDecision::Blocked(format!(
@@ -281,13 +240,8 @@ fn destination<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<Resul
         let best = fit.clone().find(|id| Some(*id) == wished).or_else(|| fit.next());
         return Some(best.ok_or_else(|| describe_blockers(&all)));
     }
-    let returns = |id: &&ClusterNodeId| {
-        input
-            .snapshot
-            .nodes
-            .get(id)
-            .is_some_and(|node| !input.is_drained(node.address))
-    };
+    let returns =
+        |id: &&ClusterNodeId| input.snapshot.nodes.get(id).is_some_and(|node| !input.is_drained(node.address));
     let wished = work.wishes.get(&shard).map(|wish| &wish.to);
     let to = wished.or_else(|| work.taken.get(&shard).filter(returns))?;
     let address = input.snapshot.nodes.get(to)?.address;
@@ -303,11 +257,7 @@ pub fn describe_blockers(replicas: &[(&ClusterNodeId, &ObservedClusterNode, Opti
         Some(format!("{} {}", node.address, why.as_ref()?))
     };
     let reasons: Vec<String> = replicas.iter().filter_map(reason).collect();
-    if reasons.is_empty() {
-        "it has no replica".to_owned()
-    } else {
-        reasons.join("; ")
-    }
+    if reasons.is_empty() { "it has no replica".to_owned() } else { reasons.join("; ") }
 }
 
 /// Begins the first switchover that is ready.
@@ -317,13 +267,10 @@ pub(super) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
         let Some(to) = destination(input, shard).filter(|_| !input.is_stuck(shard)) else {
             continue;
         };
-        let found = to
-            .map_err(|why| ClusterDecision::Blocked(format!("shard {shard}: {why}")))
-            .and_then(|to| {
-                let node = input.snapshot.nodes.get(to);
-                node.and_then(|node| reason_to_wait(input, shard, node))
-                    .map_or(Ok(to), Err)
-            });
+        let found = to.map_err(|why| ClusterDecision::Blocked(format!("shard {shard}: {why}"))).and_then(|to| {
+            let node = input.snapshot.nodes.get(to);
+            node.and_then(|node| reason_to_wait(input, shard, node)).map_or(Ok(to), Err)
+        });
         match found {
             Ok(to) => {
                 let mut work = input.work();
@@ -351,13 +298,7 @@ pub(super) fn begin(
     let Some((address, answers, primary)) = found else {
         return ClusterDecision::Idle;
     };
-    work.moving = Some(ShardMove {
-        shard,
-        to: to.clone(),
-        kind,
-        at: input.times.log,
-        epoch: input.epoch(),
-    });
+    work.moving = Some(ShardMove { shard, to: to.clone(), kind, at: input.times.log, epoch: input.epoch() });
     let order = ClusterOrder::new(address, answers, OrderKind::Promote { kind, primary });
     ClusterDecision::record_and_order(work, vec![order])
 }
@@ -403,9 +344,7 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
         });
     }
     let paused = picture.replicas(moving.shard).filter_map(|(_, node)| {
-        let its = node
-            .report()
-            .filter(|_| is_promoted && moving.kind == PromotionKind::Planned)?;
+        let its = node.report().filter(|_| is_promoted && moving.kind == PromotionKind::Planned)?;
         let is_paused = its.instance_info.release.stays_paused_after_switchover();
         is_paused.then(|| ClusterOrder::new(node.address, its, OrderKind::ReleaseWrites))
     });
@@ -423,11 +362,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
         !picture.is_primary(&wish.to) && !has_left(*shard, &wish.to) && wish.until > input.times.log
     });
     work.taken.retain(|shard, id| {
-        let drain = input
-            .cluster
-            .nodes
-            .get(id)
-            .and_then(|node| input.state.drain(node.address.ip));
+        let drain = input.cluster.nodes.get(id).and_then(|node| input.state.drain(node.address.ip));
         let stays_away =
             || picture.is_primary(id) || lasting_fault(input, *shard, id, ShardMovePurpose::Stay).is_some();
         !has_left(*shard, id) && drain.is_some_and(|drain| drain.is_active() || !stays_away())

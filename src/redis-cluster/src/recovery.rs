@@ -60,9 +60,7 @@ pub(super) fn followers(
     shard: ShardNumber,
 ) -> impl Iterator<Item = (&ClusterNodeId, &ClusterNodeReport)> {
     let primary = picture.primary(shard).map(|(id, _)| id);
-    let replicas = picture
-        .replicas(shard)
-        .filter_map(|(id, node)| Some((id, node.report()?)));
+    let replicas = picture.replicas(shard).filter_map(|(id, node)| Some((id, node.report()?)));
     replicas.filter(move |(_, answers)| answers.view.own.primary.as_ref() == primary)
 }
 
@@ -101,12 +99,7 @@ fn left<'a>(
     let primaries = picture.primaries();
     let dead = primaries.filter(|(_, id, node)| wanted.dead.contains(id) && node.unreachable_ms().is_some());
     let replaceable = dead.filter_map(|(shard, ..)| {
-        let wish = input
-            .cluster
-            .work
-            .wishes
-            .get(&shard)
-            .filter(|wish| wish.until == wanted.until);
+        let wish = input.cluster.work.wishes.get(&shard).filter(|wish| wish.until == wanted.until);
         let chosen = followers(picture, shard).find(|(id, _)| wish.is_some_and(|wish| wish.to == **id));
         let (id, answers) = chosen.or_else(|| best_replica(picture, shard))?;
         Some((shard, id, answers))
@@ -118,13 +111,8 @@ fn left<'a>(
 fn stands(input: &ClusterInput<'_>, replica: &ClusterNodeReport) -> bool {
     let timeout_ms = input.snapshot.node_timeout_ms;
     let factor = replica.settings.validity_factor.unwrap_or(VALIDITY_FACTOR);
-    let valid_ms = timeout_ms
-        .saturating_mul(factor.saturating_add(1))
-        .saturating_add(PING_PERIOD_MS);
-    let is_recent = replica
-        .instance_info
-        .primary_link_down_ms
-        .is_some_and(|ms| ms <= valid_ms);
+    let valid_ms = timeout_ms.saturating_mul(factor.saturating_add(1)).saturating_add(PING_PERIOD_MS);
+    let is_recent = replica.instance_info.primary_link_down_ms.is_some_and(|ms| ms <= valid_ms);
     // Redis never marks a primary as failed once another node has taken its address, so no election starts.
     let primary = replica.view.own.primary.as_ref().and_then(|id| replica.view.line(id));
     let can_fail = primary.is_some_and(|line| line.address.is_some() || line.failing == FailureFlag::Failed);
@@ -143,11 +131,9 @@ pub(super) fn promote(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -
     };
     let picture = input.snapshot;
     // A primary that other nodes still reach would keep accepting writes alongside its successor.
-    if let Some((shard, ..)) = left.iter().find(|(shard, ..)| {
-        picture
-            .primary(*shard)
-            .is_some_and(|(_, node)| node.down_ms().is_none())
-    }) {
+    if let Some((shard, ..)) =
+        left.iter().find(|(shard, ..)| picture.primary(*shard).is_some_and(|(_, node)| node.down_ms().is_none()))
+    {
         return ClusterDecision::Blocked(format!("shard {shard}: other nodes can still reach its primary"));
     }
     if !picture.has_majority() || defects::is_on(Mutation::TakeoverWithMajority) {
@@ -169,10 +155,7 @@ fn inherit(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> Option<Cl
     let (dead_id, dead) = picture.nodes.get_key_value(wanted.dead.first()?)?;
     dead.down_ms()?;
     let Some(own) = heir.report().filter(|_| picture.is_primary(id)) else {
-        return Some(ClusterDecision::Blocked(format!(
-            "{} is no longer a primary",
-            heir.address
-        )));
+        return Some(ClusterDecision::Blocked(format!("{} is no longer a primary", heir.address)));
     };
     if dead.slots.is_empty() {
         let has_no_news = picture.primaries().any(|(_, id, _)| picture.disagreeing.contains(id));
@@ -180,19 +163,13 @@ fn inherit(input: &ClusterInput<'_>, wanted: &RedisClusterRecovery) -> Option<Cl
             .then(|| ClusterDecision::InProgress("waiting for the nodes to learn the new slot owner".to_owned()));
     }
     let known = own.view.line(dead_id).map(|line| line.slots.intersection(&dead.slots));
-    let kind = OrderKind::Inherit {
-        assigned: known.unwrap_or_default(),
-        slots: dead.slots.clone(),
-    };
+    let kind = OrderKind::Inherit { assigned: known.unwrap_or_default(), slots: dead.slots.clone() };
     Some(ClusterDecision::order(vec![ClusterOrder::new(heir.address, own, kind)]))
 }
 
 pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let Some(wanted) = &work.recovery else { return };
-    let was_asked = wanted
-        .at
-        .iter()
-        .all(|address| input.snapshot.outside.contains_key(address));
+    let was_asked = wanted.at.iter().all(|address| input.snapshot.outside.contains_key(address));
     let is_done = was_asked && left(input, wanted).is_empty() && repair_addresses(input) == ClusterDecision::Idle;
     let is_done = is_done && inherit(input, wanted).is_none();
     if !is_done && wanted.until > input.times.log {
@@ -204,10 +181,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     // Retire the dead nodes of the abandoned shard, so that the other nodes forget them.
     let nodes = input.snapshot.nodes.iter().filter(|(_, node)| node.shard.is_none());
     for (id, node) in nodes.filter(|(_, node)| node.down_ms().is_some()) {
-        let primary = input
-            .snapshot
-            .reachable_nodes()
-            .find_map(|(_, its)| its.view.line(id)?.primary.as_ref());
+        let primary = input.snapshot.reachable_nodes().find_map(|(_, its)| its.view.line(id)?.primary.as_ref());
         if ended.dead.contains(id) || primary.is_some_and(|primary| ended.dead.contains(primary)) {
             replace::retire(work, id, node.address);
         }
@@ -228,9 +202,7 @@ fn lost_by<'a>(
 
 /// Returns the current addresses of the nodes for which any peer has a stale address.
 pub fn readdressed_nodes(picture: &RedisClusterSnapshot) -> BTreeSet<Address> {
-    let lost = picture
-        .reachable_nodes()
-        .flat_map(|(_, answers)| lost_by(picture, answers));
+    let lost = picture.reachable_nodes().flat_map(|(_, answers)| lost_by(picture, answers));
     lost.map(|node| node.address).collect()
 }
 
@@ -251,9 +223,7 @@ pub fn misdirected_replicas(
 /// Then replicas are pointed at their primaries again.
 pub(super) fn repair_addresses(input: &ClusterInput<'_>) -> ClusterDecision {
     let picture = input.snapshot;
-    let seeker = picture
-        .reachable_nodes()
-        .find(|(_, answers)| lost_by(picture, answers).next().is_some());
+    let seeker = picture.reachable_nodes().find(|(_, answers)| lost_by(picture, answers).next().is_some());
     if let Some((node, answers)) = seeker {
         let meet = |other: &ObservedClusterNode| {
             let bus_port = other.report().and_then(|its| its.view.own.bus_port);
@@ -272,9 +242,5 @@ pub(super) fn repair_addresses(input: &ClusterInput<'_>) -> ClusterDecision {
         knows_address.then(|| ClusterOrder::new(node.address, answers, OrderKind::CopyAgain(id.clone())))
     });
     let orders: Vec<ClusterOrder> = orders.collect();
-    if orders.is_empty() {
-        ClusterDecision::Idle
-    } else {
-        ClusterDecision::order(orders)
-    }
+    if orders.is_empty() { ClusterDecision::Idle } else { ClusterDecision::order(orders) }
 }

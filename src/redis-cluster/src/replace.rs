@@ -39,17 +39,10 @@ impl ClusterInput<'_> {
         if node.shard.is_some() || node.down_ms().is_none() {
             return node.shard;
         }
-        let sizes = self
-            .snapshot
-            .shards
-            .iter()
-            .map(|(number, shard)| (shard.replicas.len(), *number));
+        let sizes = self.snapshot.shards.iter().map(|(number, shard)| (shard.replicas.len(), *number));
         let usual = sizes.clone().max()?.0.max(1);
         let wanted = self.cluster.config.shape.replicas.map_or(usual, usize::from);
-        sizes
-            .min()
-            .filter(|(replicas, _)| *replicas < wanted)
-            .map(|(_, shard)| shard)
+        sizes.min().filter(|(replicas, _)| *replicas < wanted).map(|(_, shard)| shard)
     }
 
     /// Builds the record of a replacement that begins now.
@@ -82,10 +75,7 @@ pub(super) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
 /// replicas go first.
 fn begin(input: &ClusterInput<'_>) -> ClusterDecision {
     let picture = input.snapshot;
-    let due = picture
-        .nodes
-        .iter()
-        .filter(|(id, _)| input.replaced_in_ms(id) == Some(0));
+    let due = picture.nodes.iter().filter(|(id, _)| input.replaced_in_ms(id) == Some(0));
     let due = due.filter_map(|(id, _)| Some((id, input.shard_to_fill(id)?)));
     let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter(|(_, shard)| !input.is_stuck(*shard)).collect();
     due.sort_by_key(|(_, shard)| picture.in_sync_replicas(*shard).count());
@@ -111,9 +101,7 @@ fn go_on(input: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecisi
     let Some((primary_id, primary)) = picture.primary(shard).filter(|(id, _)| **id != replacing.old) else {
         return wait(format!("{} is still the primary", replacing.old_address));
     };
-    let Some((spare, of_primary)) = input
-        .joining_node(&replacing.spare, replacing.spare_address)
-        .zip(primary.report())
+    let Some((spare, of_primary)) = input.joining_node(&replacing.spare, replacing.spare_address).zip(primary.report())
     else {
         return wait(format!("the spare {address} is not responding"));
     };
@@ -140,11 +128,7 @@ fn go_on(input: &ClusterInput<'_>, replacing: &NodeReplacement) -> ClusterDecisi
     work.replacing = None;
     work.freed.remove(&address);
     let old = picture.nodes.get(&replacing.old);
-    retire(
-        &mut work,
-        &replacing.old,
-        old.map_or(replacing.old_address, |node| node.address),
-    );
+    retire(&mut work, &replacing.old, old.map_or(replacing.old_address, |node| node.address));
     ClusterDecision::record(work)
 }
 
@@ -211,17 +195,14 @@ fn may_reset(input: &ClusterInput<'_>, retired: &ClusterNodeReport) -> bool {
 /// Ends a replacement that cannot continue, or is no longer needed.
 pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
-    work.freed
-        .retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
+    work.freed.retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
     work.forgotten.retain(|id| {
         let mut nodes = picture.nodes.values();
         nodes.any(|node| node.report().is_none_or(|its| its.view.others.contains_key(id)))
     });
     // Redis can elect a replaced node before it is forgotten. That node then has the shard's data, and must stay.
     let is_elected = |id: &ClusterNodeId| {
-        let lines = picture
-            .reachable_nodes()
-            .filter_map(|(_, answers)| answers.view.line(id));
+        let lines = picture.reachable_nodes().filter_map(|(_, answers)| answers.view.line(id));
         2 * lines.filter(|line| !line.slots.is_empty()).count() > picture.reachable_nodes().count()
     };
     work.retired.retain(|(id, _)| !is_elected(id));

@@ -64,12 +64,7 @@ pub fn check_request(
     witnesses: (NodeId, &UnreachableReports),
     found: &SlotFindings,
 ) -> (ClusterPlan, ClusterWork) {
-    let mut check = ClusterPreflight {
-        input,
-        witnesses,
-        plan: ClusterPlan::default(),
-        work: input.work(),
-    };
+    let mut check = ClusterPreflight { input, witnesses, plan: ClusterPlan::default(), work: input.work() };
     match action {
         ClusterAction::Promote(address) => check.promote(*address),
         ClusterAction::Replace { old, by } => check.replace(*old, *by),
@@ -110,11 +105,7 @@ impl<'a> ClusterPreflight<'a> {
         let hint = found.map(|_| format!(". To remove it: cfgserver redis-cluster forget {address}"));
         let found = found.and_then(|(id, node)| Some((id, node, self.input.shard_to_fill(id)?)));
         let (name, hint) = (&self.input.cluster.name, hint.unwrap_or_default());
-        self.refuse(
-            found
-                .is_none()
-                .then(|| format!("{address} is not in any shard of {name}{hint}")),
-        );
+        self.refuse(found.is_none().then(|| format!("{address} is not in any shard of {name}{hint}")));
         found
     }
 
@@ -126,11 +117,7 @@ impl<'a> ClusterPreflight<'a> {
         let busy = is_busy.then(|| {
             format!("another operation is in progress in {name}: try again when cfgserver maintenance --watch exits")
         });
-        self.refuse(
-            [input.planned_work_blocker(), busy, input.instability()]
-                .into_iter()
-                .flatten(),
-        );
+        self.refuse([input.planned_work_blocker(), busy, input.instability()].into_iter().flatten());
     }
 
     fn force_promote(&mut self, address: Address) {
@@ -155,18 +142,12 @@ impl<'a> ClusterPreflight<'a> {
             return self.add_line(format!("{address} is already the primary of shard {shard}"));
         }
         if input.is_stuck(shard) {
-            return self.refuse([format!(
-                "the primary of shard {shard} is down: {}",
-                way_out(input, shard)
-            )]);
+            return self.refuse([format!("the primary of shard {shard} is down: {}", way_out(input, shard))]);
         }
         self.refuse_if_busy();
         let against = primary::ineligibility(input, shard, id, ShardMovePurpose::Stay);
         self.refuse(against.map(|why| format!("{address} {why}: try again once that is resolved")));
-        let from = input
-            .snapshot
-            .primary(shard)
-            .map_or(address, |(_, primary)| primary.address);
+        let from = input.snapshot.primary(shard).map_or(address, |(_, primary)| primary.address);
         self.add_line(format!(
             "shard {shard}: the primary moves from {from} to {address}; clients wait up to 0.1 s, and no write is lost"
         ));
@@ -224,18 +205,10 @@ impl<'a> ClusterPreflight<'a> {
         let size = last.map_or("the data".to_owned(), |last| data_size(last.instance_info.memory.used));
         let others = count(picture.nodes.len() as u64, "node");
         let runs = picture.nodes.get(id).is_some_and(ObservedClusterNode::is_up);
-        let reset = if runs {
-            ", which is emptied and becomes a spare"
-        } else {
-            ""
-        };
-        self.add_line(format!(
-            "shard {shard}: {spare} ({zone}empty) syncs {size}; then {others} forget {old}{reset}"
-        ));
+        let reset = if runs { ", which is emptied and becomes a spare" } else { "" };
+        self.add_line(format!("shard {shard}: {spare} ({zone}empty) syncs {size}; then {others} forget {old}{reset}"));
         let warnings = join_warnings(input, &[spare], Some(shard));
-        warnings
-            .into_iter()
-            .for_each(|line| self.add_line(format!("warning: {line}")));
+        warnings.into_iter().for_each(|line| self.add_line(format!("warning: {line}")));
         self.plan.node = id.to_string();
         self.work.replacing = input.replacement(id, spare, true);
     }
@@ -245,42 +218,21 @@ impl<'a> ClusterPreflight<'a> {
         let (input, picture) = (self.input, self.input.snapshot);
         let name = &input.cluster.name;
         self.refuse(
-            [
-                input.planned_work_blocker(),
-                input.unknown_node_blocker(),
-                input.instability(),
-            ]
-            .into_iter()
-            .flatten(),
+            [input.planned_work_blocker(), input.unknown_node_blocker(), input.instability()].into_iter().flatten(),
         );
-        let there = picture
-            .nodes
-            .iter()
-            .filter(|(_, node)| address.is_none_or(|address| node.address == address));
+        let there = picture.nodes.iter().filter(|(_, node)| address.is_none_or(|address| node.address == address));
         let (dead, running): (Vec<_>, Vec<_>) = there.partition(|(_, node)| node.down_ms().is_some());
-        let named = if dead.is_empty() && address.is_some() {
-            running
-        } else {
-            dead
-        };
+        let named = if dead.is_empty() && address.is_some() { running } else { dead };
         for (id, node) in named {
             let at = node.address;
             let has_no_primary =
                 |shard: &ShardNumber| picture.primary(*shard).is_some_and(|(_, primary)| !primary.is_up());
-            let mut routes = input
-                .cluster
-                .work
-                .slots
-                .iter()
-                .filter_map(|slots| slots.batch.as_ref()?.route.as_ref());
+            let mut routes = input.cluster.work.slots.iter().filter_map(|slots| slots.batch.as_ref()?.route.as_ref());
             let needed = match node.shard.filter(has_no_primary) {
-                Some(shard) => Some(format!(
-                    "{at} may have the last copy of shard {shard}: {}",
-                    way_out(input, shard)
-                )),
-                None => routes
-                    .any(|route| route.to == *id)
-                    .then(|| format!("{at} may have keys of open slots: start it")),
+                Some(shard) => Some(format!("{at} may have the last copy of shard {shard}: {}", way_out(input, shard))),
+                None => {
+                    routes.any(|route| route.to == *id).then(|| format!("{at} may have keys of open slots: start it"))
+                }
             };
             if let Some(why) = needed {
                 match address {
@@ -292,9 +244,8 @@ impl<'a> ClusterPreflight<'a> {
                     "{at} is running and has a shard or keys: stop it, or run: cfgserver redis-cluster replace {at}"
                 )]);
             } else {
-                let shard = node.shard.map_or("not in any shard".to_owned(), |shard| {
-                    format!("a replica of shard {shard}")
-                });
+                let shard =
+                    node.shard.map_or("not in any shard".to_owned(), |shard| format!("a replica of shard {shard}"));
                 self.add_line(format!(
                     "{at}, {shard}, will be forgotten. When it is running, it will be emptied and become a spare"
                 ));
@@ -317,9 +268,7 @@ impl<'a> ClusterPreflight<'a> {
         if cluster.node_at(spare).is_some() || cluster.work.claimed_spares().any(|(_, address)| address == spare) {
             self.refuse([format!("{spare} is a node of {name}, or is becoming one")]);
         } else if cluster.config.spares.contains(&spare) {
-            self.refuse([format!(
-                "{spare} is in the fleet file: remove it from spares in [redis-clusters.{name}]"
-            )]);
+            self.refuse([format!("{spare} is in the fleet file: remove it from spares in [redis-clusters.{name}]")]);
         } else {
             self.add_line(format!("{spare} is no longer a spare of {name}. It keeps running"));
             self.work.freed.remove(&spare);

@@ -199,9 +199,7 @@ impl ObservedClusters {
 
     /// Reserves the next turn for counting the keys of one Redis Cluster, and returns when it begins.
     pub fn turn_to_count(&mut self, now: Instant) -> Instant {
-        let turn = self
-            .last_count
-            .map_or(now, |last| last.plus(Self::COUNTS_APART_MS).max(now));
+        let turn = self.last_count.map_or(now, |last| last.plus(Self::COUNTS_APART_MS).max(now));
         *self.last_count.insert(turn)
     }
 

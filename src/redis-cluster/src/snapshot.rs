@@ -31,18 +31,13 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     let members = members(cluster, &found);
     let views: Vec<&ClusterView> = members.iter().filter_map(|id| view_of(&found, id)).collect();
     let missing = sightings.note_missing(&members, |id| !found.contains_key(id), now);
-    let mut picture = RedisClusterSnapshot {
-        at: now,
-        ..RedisClusterSnapshot::default()
-    };
+    let mut picture = RedisClusterSnapshot { at: now, ..RedisClusterSnapshot::default() };
     let mut lines = BTreeMap::new();
     for id in &members {
         let others: Vec<&NodeLine> = views.iter().filter_map(|view| view.others.get(id)).collect();
         let newest = others.iter().copied().max_by_key(|line| line.epoch);
         let Some(address) = address_of(cluster, &found, id, &others) else {
-            picture
-                .unaddressed
-                .extend(newest.map(|line| (id.clone(), line.clone())));
+            picture.unaddressed.extend(newest.map(|line| (id.clone(), line.clone())));
             continue;
         };
         let last = seen.last(id);
@@ -68,10 +63,7 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     let timeouts = timeouts.filter_map(|node| node.last.as_ref()?.settings.node_timeout_ms);
     picture.node_timeout_ms = timeouts.max().unwrap_or(NODE_TIMEOUT_MS);
     // A node that has lost its files answers at the same address under a new id.
-    let is_stranger = |address: &Address| {
-        seen.answers_at(*address)
-            .is_some_and(|its| !members.contains(&its.view.id))
-    };
+    let is_stranger = |address: &Address| seen.answers_at(*address).is_some_and(|its| !members.contains(&its.view.id));
     let taken_over = Vec::from_iter(picture.nodes.values().map(|node| node.address).filter(is_stranger));
     for address in cluster.extra_watched_addresses().chain(taken_over) {
         let result = seen.at(address).cloned();
@@ -80,10 +72,7 @@ pub fn build_snapshot(cluster: &RedisCluster, sightings: &mut ClusterSightings, 
     }
     sightings.joins.update(cluster, &mut picture);
     let batch = cluster.work.slots.as_ref().and_then(|slots| slots.batch.as_ref());
-    sightings.add_ages(
-        &mut picture,
-        &batch.map(|batch| batch.slots.clone()).unwrap_or_default(),
-    );
+    sightings.add_ages(&mut picture, &batch.map(|batch| batch.slots.clone()).unwrap_or_default());
     picture
 }
 
@@ -177,9 +166,7 @@ fn add_slots(picture: &mut RedisClusterSnapshot, views: &[&ClusterView]) {
         let line = view.line(&other.id);
         line.is_some_and(|line| line.slots == other.own.slots)
     };
-    let disagreeing = views
-        .iter()
-        .filter(|view| !views.iter().all(|other| agrees(view, other)));
+    let disagreeing = views.iter().filter(|view| !views.iter().all(|other| agrees(view, other)));
     picture.disagreeing = disagreeing.map(|view| view.id.clone()).collect();
 }
 
@@ -189,10 +176,7 @@ fn add_shards(picture: &mut RedisClusterSnapshot, cluster: &RedisCluster, lines:
     let primary_of = |id: &ClusterNodeId| lines.get(id)?.primary.as_ref();
     let mut numbers = number_primaries(picture, cluster, lines);
     for (id, number) in &numbers {
-        let shard = Shard {
-            primary: id.clone(),
-            replicas: Vec::new(),
-        };
+        let shard = Shard { primary: id.clone(), replicas: Vec::new() };
         picture.shards.insert(*number, shard);
     }
     for (id, node) in &picture.nodes {
@@ -242,10 +226,7 @@ fn number_primaries(
     new.sort_by_key(|(_, node)| node.slots.first());
     let used = cluster.nodes.values().filter_map(|node| node.shard).max();
     owners.extend((used.unwrap_or(0).saturating_add(1)..=ShardNumber::MAX).zip(new));
-    owners
-        .into_iter()
-        .map(|(number, (id, _))| (id.clone(), number))
-        .collect()
+    owners.into_iter().map(|(number, (id, _))| (id.clone(), number)).collect()
 }
 
 /// Returns the node records that the replicated state should have for this snapshot.
@@ -262,13 +243,7 @@ pub fn known_nodes(cluster: &RedisCluster, picture: &RedisClusterSnapshot) -> Kn
         // Nodes are polled one by one, so a shard can briefly seem to have no owner during a failover. Keep the record.
         let keeps_role = |recorded: &&KnownNode| node.shard.is_none() && recorded.shard.is_some();
         match recorded.filter(keeps_role).filter(|_| !picture.uncovered.is_empty()) {
-            Some(recorded) => (
-                id.clone(),
-                KnownNode {
-                    address: node.address,
-                    ..recorded.clone()
-                },
-            ),
+            Some(recorded) => (id.clone(), KnownNode { address: node.address, ..recorded.clone() }),
             None => (id.clone(), known),
         }
     };

@@ -18,9 +18,7 @@ pub const UNREAD_USERS: &str = "the ACL users of the primaries cannot be read, s
 /// Returns why an instance is not chosen as a spare for `shard` or, without one, for any shard.
 pub fn spare_blocker(input: &ClusterInput<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
     let failed = input.snapshot.failed_joins.get(&address);
-    failed
-        .map(|(_, why)| why.clone())
-        .or_else(|| join_blocker(input, address, shard))
+    failed.map(|(_, why)| why.clone()).or_else(|| join_blocker(input, address, shard))
 }
 
 impl ClusterInput<'_> {
@@ -39,12 +37,7 @@ pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Op
         Some(Ok(answers)) => answers,
     };
     let (info, view) = (&answers.instance_info, &answers.view);
-    if let Some((_, why)) = input
-        .snapshot
-        .failed_joins
-        .get(&address)
-        .filter(|(id, _)| *id == view.id)
-    {
+    if let Some((_, why)) = input.snapshot.failed_joins.get(&address).filter(|(id, _)| *id == view.id) {
         return Some(why.clone());
     }
     if let Some(owner) = input.state.other_owner(input.cluster, address, &view.id) {
@@ -69,14 +62,8 @@ pub(super) fn join_blocker(input: &ClusterInput<'_>, address: Address, shard: Op
     match shard {
         Some(shard) => unfit_for(input, answers, shard),
         None => {
-            let mut faults = input
-                .snapshot
-                .shards
-                .keys()
-                .map(|shard| unfit_for(input, answers, *shard));
-            faults
-                .try_fold(String::new(), |_, fault| fault)
-                .filter(|why| !why.is_empty())
+            let mut faults = input.snapshot.shards.keys().map(|shard| unfit_for(input, answers, *shard));
+            faults.try_fold(String::new(), |_, fault| fault).filter(|why| !why.is_empty())
         }
     }
 }
@@ -87,19 +74,13 @@ fn unfit_for(input: &ClusterInput<'_>, spare: &ClusterNodeReport, shard: ShardNu
     let of_primary = primary.report()?;
     let (info, memory) = (&spare.instance_info, of_primary.instance_info.memory);
     let data = data_of(of_primary, memory.used.saturating_sub(memory.uncounted));
-    let blocker = capacity_blockers(capacity_of(spare), data, &primary.address.to_string())
-        .into_iter()
-        .next();
+    let blocker = capacity_blockers(capacity_of(spare), data, &primary.address.to_string()).into_iter().next();
     let risk = promotion_risk(info, Some(&of_primary.instance_info)).filter(|found| found.is_certain());
     blocker.or(risk.map(|risk| risk.to_string()))
 }
 
 pub(super) fn data_of(source: &ClusterNodeReport, bytes: u64) -> IncomingData<'_> {
-    IncomingData {
-        release: &source.instance_info.release,
-        bytes,
-        last_database: source.last_database,
-    }
+    IncomingData { release: &source.instance_info.release, bytes, last_database: source.last_database }
 }
 
 pub(super) fn capacity_of(node: &ClusterNodeReport) -> InstanceCapacity<'_> {
@@ -167,23 +148,12 @@ pub fn choose_spare(input: &ClusterInput<'_>, shard: ShardNumber, old: &ClusterN
     }
     let best = fit.into_iter().min_by_key(|address| {
         let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
-        let differs = input
-            .outside(*address)
-            .and_then(|own| settings_warning(input, own, Some(shard)));
+        let differs = input.outside(*address).and_then(|own| settings_warning(input, own, Some(shard)));
         let is_needed_there = picture.node_at(*address).is_some();
-        (
-            Some(*address) != old_address,
-            is_needed_there,
-            differs.is_some(),
-            shares_zone,
-            hosts.contains(&address.ip),
-        )
+        (Some(*address) != old_address, is_needed_there, differs.is_some(), shares_zone, hosts.contains(&address.ip))
     });
     best.ok_or_else(|| match faults.is_empty() {
-        true => format!(
-            "there is no spare: add one to spares in [redis-clusters.{}]",
-            input.cluster.name
-        ),
+        true => format!("there is no spare: add one to spares in [redis-clusters.{}]", input.cluster.name),
         false => format!("no spare is eligible: {}", faults.join("; ")),
     })
 }

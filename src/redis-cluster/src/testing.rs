@@ -111,12 +111,7 @@ fn answers(node: u8) -> ClusterNodeReport {
     ClusterNodeReport {
         at: Instant(0),
         instance_info: Arc::new(parse_info(info.replace('\n', "\r\n").as_bytes()).unwrap()),
-        info: ClusterInfo {
-            is_ok: true,
-            current_epoch: 3,
-            own_epoch: own.epoch,
-            ..ClusterInfo::default()
-        },
+        info: ClusterInfo { is_ok: true, current_epoch: 3, own_epoch: own.epoch, ..ClusterInfo::default() },
         view: ClusterView {
             id: id(node),
             own,
@@ -124,10 +119,7 @@ fn answers(node: u8) -> ClusterNodeReport {
             marks: BTreeMap::new(),
             has_handshake: false,
         },
-        settings: ClusterSettings {
-            node_timeout_ms: Some(NODE_TIMEOUT_MS),
-            ..ClusterSettings::default()
-        },
+        settings: ClusterSettings { node_timeout_ms: Some(NODE_TIMEOUT_MS), ..ClusterSettings::default() },
         replica_ages: None,
         is_migrating: false,
         migrations: Vec::new(),
@@ -149,12 +141,7 @@ impl MockCluster {
         };
         bench.commit(Command::Raise { level: LEVEL });
         bench.switch(PlannedWorkMode::On);
-        let seed = KnownNode {
-            address: at(1),
-            shard: None,
-            is_primary: false,
-            run_id: None,
-        };
+        let seed = KnownNode { address: at(1), shard: None, is_primary: false, run_id: None };
         let applied = AppliedRedisCluster {
             on: 0,
             config: Some(RedisClusterConfig {
@@ -174,18 +161,12 @@ impl MockCluster {
 
     pub fn commit(&mut self, command: Command) {
         let applied = apply(&mut self.state, &Entry::new(command, Timestamp(self.now)));
-        assert!(
-            matches!(applied.outcome, CommandOutcome::Done { .. }),
-            "{:?}",
-            applied.outcome
-        );
+        assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{:?}", applied.outcome);
     }
 
     fn apply(&mut self, applied: AppliedRedisCluster) {
-        let change = Box::new(FleetChange {
-            redis_clusters: BTreeMap::from([(name(), applied)]),
-            ..FleetChange::default()
-        });
+        let change =
+            Box::new(FleetChange { redis_clusters: BTreeMap::from([(name(), applied)]), ..FleetChange::default() });
         self.commit(Command::ApplyFleet { change });
     }
 
@@ -220,13 +201,7 @@ impl MockCluster {
             spare_address: at(spare),
             is_asked: true,
         });
-        let (name, change) = (
-            known.name.clone(),
-            RedisClusterChange::Work {
-                on: known.version,
-                work,
-            },
-        );
+        let (name, change) = (known.name.clone(), RedisClusterChange::Work { on: known.version, work });
         let entry = Entry::new(Command::RedisCluster { name, change }, Timestamp(self.now));
         matches!(apply(&mut self.state, &entry).outcome, CommandOutcome::Done { .. })
     }
@@ -245,31 +220,18 @@ impl MockCluster {
 
     /// Sets the recorded nodes, as an import or a restore does.
     pub fn set_record(&mut self, nodes: impl IntoIterator<Item = u8>) {
-        let known = |node: u8| KnownNode {
-            address: at((node - 1) % 8 + 1),
-            shard: None,
-            is_primary: false,
-            run_id: None,
-        };
+        let known =
+            |node: u8| KnownNode { address: at((node - 1) % 8 + 1), shard: None, is_primary: false, run_id: None };
         let nodes = nodes.into_iter().map(|node| (id(node), known(node))).collect();
         let (name, on) = (name(), self.cluster().version);
-        self.commit(Command::RedisCluster {
-            name,
-            change: RedisClusterChange::Nodes { on, nodes },
-        });
+        self.commit(Command::RedisCluster { name, change: RedisClusterChange::Nodes { on, nodes } });
     }
 
     pub fn configure(&mut self, change: impl FnOnce(&mut RedisClusterConfig)) {
         let (on, mut config) = (self.cluster().changed, self.cluster().config.clone());
         change(&mut config);
         let (config, nodes) = (Some(config), None);
-        self.apply(AppliedRedisCluster {
-            on,
-            config,
-            nodes,
-            begins: None,
-            options: SlotOptions::default(),
-        });
+        self.apply(AppliedRedisCluster { on, config, nodes, begins: None, options: SlotOptions::default() });
     }
 
     /// Puts these hosts into one zone, and the others into another one.
@@ -282,10 +244,7 @@ impl MockCluster {
             zones: BTreeMap::from([("a".to_owned(), prefixes(true)), ("b".to_owned(), prefixes(false))]),
             ..AppliedFile::default()
         };
-        let change = Box::new(FleetChange {
-            file: Some(file),
-            ..FleetChange::default()
-        });
+        let change = Box::new(FleetChange { file: Some(file), ..FleetChange::default() });
         self.commit(Command::ApplyFleet { change });
     }
 
@@ -381,13 +340,11 @@ impl MockCluster {
 
     /// Makes a node unreachable for cfgserver, while its peers still reach it.
     pub fn cut(&mut self, node: u8) {
-        self.faults
-            .insert(node, NodePollError::Missing("does not answer".into()));
+        self.faults.insert(node, NodePollError::Missing("does not answer".into()));
     }
 
     pub fn refuse(&mut self, node: u8) {
-        self.faults
-            .insert(node, NodePollError::Unreadable("asks for a login".into()));
+        self.faults.insert(node, NodePollError::Unreadable("asks for a login".into()));
     }
 
     pub fn kill(&mut self, node: u8) {
@@ -437,10 +394,7 @@ impl MockCluster {
 
     /// Swaps the roles of a replica and its primary.
     pub fn promote(&mut self, node: u8, former: u8) {
-        let (slots, epoch) = (
-            self.answers(former).view.own.slots.clone(),
-            self.answers(node).info.current_epoch + 1,
-        );
+        let (slots, epoch) = (self.answers(former).view.own.slots.clone(), self.answers(node).info.current_epoch + 1);
         self.update_all_views(node, |line| {
             (line.primary, line.slots, line.epoch) = (None, slots.clone(), epoch);
         });

@@ -30,11 +30,7 @@ fn picture(bench: &mut MockCluster) -> String {
         nodes.join(", ")
     });
     let idle = picture.nodes.iter().filter(|(_, node)| node.shard.is_none());
-    let amiss = [
-        ("uncovered", &picture.uncovered),
-        ("disputed", &picture.disputed),
-        ("open", &picture.open),
-    ];
+    let amiss = [("uncovered", &picture.uncovered), ("disputed", &picture.disputed), ("open", &picture.open)];
     let amiss = amiss.into_iter().filter(|(_, slots)| !slots.is_empty());
     let parts = shards
         .chain(idle.map(|(id, _)| format!("idle {}", node(id))))
@@ -46,9 +42,7 @@ fn picture(bench: &mut MockCluster) -> String {
 /// A node has announced a host name since before the import, and cfgserver cannot resolve it.
 fn unresolved(bench: &mut MockCluster, node: u8) {
     bench.cut(node);
-    bench.update_all_views(node, |line| {
-        (line.address, line.name) = (None, "redis-3:7003".parse().ok())
-    });
+    bench.update_all_views(node, |line| (line.address, line.name) = (None, "redis-3:7003".parse().ok()));
     bench.set_record([1]);
 }
 
@@ -129,10 +123,7 @@ fn of_two_redis_clusters_that_planned_with_one_spare_the_first_commit_wins() {
     for [first, second] in [["carts", "users"], ["users", "carts"]] {
         let mut bench = MockCluster::new();
         bench.add_other_cluster(&[], &[7]);
-        assert_eq!(
-            [first, second, first].map(|name| bench.claim(name, 7)),
-            [true, false, true]
-        );
+        assert_eq!([first, second, first].map(|name| bench.claim(name, 7)), [true, false, true]);
         assert!(bench.claim(second, 8));
         assert!(!bench.claim("users", 4), "a node of another Redis Cluster");
     }
@@ -144,10 +135,7 @@ fn a_fleet_file_takes_a_former_node_over_from_another_redis_cluster() {
     bench.configure(|config| config.spares.clear());
     bench.add_other_cluster(&[], &[7, 8]);
     bench.configure(|config| config.spares = vec![at(7)]);
-    assert_eq!(
-        Vec::from_iter(bench.state.redis_cluster("users").unwrap().spares()),
-        [at(8)]
-    );
+    assert_eq!(Vec::from_iter(bench.state.redis_cluster("users").unwrap().spares()), [at(8)]);
 }
 
 #[test]
@@ -161,10 +149,7 @@ fn nodes_that_use_tls_only_among_themselves_migrate_and_replicate_by_their_tls_p
     let info = bench.info(4);
     (info.primary_port, info.primary_link_up) = (8_001, false);
     let [source, target, replica] = [1, 2, 4].map(|node| bench.answers(node).clone());
-    assert_eq!(
-        [false, true].map(|uses_tls| source.migration_port(&target, uses_tls)),
-        [Some(8_002), None]
-    );
+    assert_eq!([false, true].map(|uses_tls| source.migration_port(&target, uses_tls)), [Some(8_002), None]);
     assert!(replica.replicates_from(at(1), &source) && !replica.replicates_from(at(2), &target));
 }
 

@@ -56,13 +56,7 @@ mod tests {
     #[test]
     fn a_shortage_on_this_node_is_not_an_error_of_the_instance() {
         let error = |errno: Errno| connecting(&errno.into());
-        for errno in [
-            Errno::MFILE,
-            Errno::NFILE,
-            Errno::NOBUFS,
-            Errno::NOMEM,
-            Errno::ADDRNOTAVAIL,
-        ] {
+        for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL] {
             assert!(matches!(error(errno), LinkError::OwnWant(_)), "{errno}");
         }
         assert_eq!(error(Errno::CONNREFUSED), LinkError::Refused);

@@ -31,12 +31,7 @@ pub(super) struct LineFilter {
 
 impl LineFilter {
     pub(super) fn new(keep: LinePredicate) -> Self {
-        Self {
-            keep,
-            missing: None,
-            line: Vec::new(),
-            kept: BytesMut::new(),
-        }
+        Self { keep, missing: None, line: Vec::new(), kept: BytesMut::new() }
     }
 
     /// Consumes the available bytes. Returns `None` if more are needed. Replies other than bulk
@@ -110,11 +105,7 @@ fn take_length(input: &mut BytesMut) -> Result<Option<u64>, ReplyDecodeError> {
     let head = &input[..input.len().min(HEADER_BYTES_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
         let unended = head.len() == HEADER_BYTES_MAX;
-        return if unended {
-            Err(ReplyDecodeError::Length)
-        } else {
-            Ok(None)
-        };
+        return if unended { Err(ReplyDecodeError::Length) } else { Ok(None) };
     };
     let digits = Some(&head[1..end]).filter(|digits| digits.iter().all(u8::is_ascii_digit));
     let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
@@ -178,11 +169,7 @@ mod tests {
     fn a_long_line_is_cut_after_a_complete_word() {
         let filler = "x".repeat(LINE_BYTES_MAX - 13);
         let cut = format!("id=1 {filler} name=used\n");
-        assert_eq!(
-            read(&bulk(&cut), 64).0,
-            Ok(Some(RedisReply::bulk(""))),
-            "a cut name must not match"
-        );
+        assert_eq!(read(&bulk(&cut), 64).0, Ok(Some(RedisReply::bulk(""))), "a cut name must not match");
         let behind = format!("id=1 {filler}{filler} name=us\n");
         assert_eq!(read(&bulk(&behind), 64).0, Ok(Some(RedisReply::bulk(""))));
         let before = format!("id=1 name=us {filler}{filler}\n");
@@ -200,17 +187,9 @@ mod tests {
 
     #[test]
     fn other_replies_are_decoded_as_usual() {
-        assert_eq!(
-            read(b"-NOPERM no\r\n:1\r\n", 3).0,
-            Ok(Some(RedisReply::error("NOPERM no")))
-        );
+        assert_eq!(read(b"-NOPERM no\r\n:1\r\n", 3).0, Ok(Some(RedisReply::error("NOPERM no"))));
         assert_eq!(read(b"$-1\r\n", 1), (Ok(Some(RedisReply::Null)), 0));
-        for wrong in [
-            &b"$x\r\n"[..],
-            b"$+1\r\na\r\n",
-            b"$1\r\nab\r\n",
-            b"$99999999999999999999999",
-        ] {
+        for wrong in [&b"$x\r\n"[..], b"$+1\r\na\r\n", b"$1\r\nab\r\n", b"$99999999999999999999999"] {
             assert!(read(wrong, 100).0.is_err(), "{}", wrong.escape_ascii());
         }
     }

@@ -42,10 +42,7 @@ impl From<InstanceConnectInfo> for InstanceTarget {
     fn from(login: InstanceConnectInfo) -> Self {
         let tls = login.tls_name.as_deref();
         let tls = tls.map(|name| TlsClient::new(Tls::default(), name));
-        Self {
-            connect_info: login,
-            tls,
-        }
+        Self { connect_info: login, tls }
     }
 }
 
@@ -102,9 +99,7 @@ impl InstanceTarget {
     fn logins(&self) -> Vec<Vec<Bytes>> {
         let other = Some(&self.other_password).filter(|other| **other != self.password);
         let passwords = std::iter::once(&self.password).chain(other);
-        passwords
-            .filter_map(|password| auth_request(&self.user, password.as_bytes()))
-            .collect()
+        passwords.filter_map(|password| auth_request(&self.user, password.as_bytes())).collect()
     }
 }
 
@@ -179,9 +174,7 @@ impl Link {
         limits: ReplyLimits,
         limit: Duration,
     ) -> Result<Self, LinkError> {
-        let stream = net::connect_with_tls(tls, place, limit)
-            .await
-            .map_err(|error| connecting(&error))?;
+        let stream = net::connect_with_tls(tls, place, limit).await.map_err(|error| connecting(&error))?;
         Ok(Self {
             stream,
             renamed: BTreeMap::new(),
@@ -487,10 +480,7 @@ mod tests {
         assert_eq!(auth_request("", b""), None);
         assert_eq!(auth_request("some", b""), None);
         assert_eq!(auth_request("", b"secret"), Some(request(["AUTH", "secret"])));
-        assert_eq!(
-            auth_request("some", b"secret"),
-            Some(request(["AUTH", "some", "secret"]))
-        );
+        assert_eq!(auth_request("some", b"secret"), Some(request(["AUTH", "some", "secret"])));
     }
 
     #[test]
@@ -499,9 +489,7 @@ mod tests {
             let mut target = target("", password);
             other.clone_into(&mut target.connect_info.other_password);
             let words = target.logins().into_iter().map(|auth| auth[1].clone());
-            words
-                .map(|word| String::from_utf8_lossy(&word).into_owned())
-                .collect::<Vec<_>>()
+            words.map(|word| String::from_utf8_lossy(&word).into_owned()).collect::<Vec<_>>()
         };
         assert_eq!(sent("a", ""), ["a"]);
         assert_eq!(sent("a", "a"), ["a"]);
@@ -517,9 +505,7 @@ mod tests {
         assert!(refused("ERR invalid password"));
         assert!(refused("DENIED protected mode"));
         assert!(!refused("ERR Client sent AUTH, but no password is set"));
-        assert!(!refused(
-            "ERR AUTH <password> called without any password configured for the default user."
-        ));
+        assert!(!refused("ERR AUTH <password> called without any password configured for the default user."));
         assert!(!refused("LOADING Redis is loading the dataset in memory"));
         assert_eq!(auth_error(&RedisReply::OK), None);
     }

@@ -122,10 +122,7 @@ fn without(text: &str, secret: &str) -> String {
     let is_end = |letter: Option<char>| letter.is_none_or(|letter| !letter.is_alphanumeric());
     let (mut hidden, mut rest) = (String::new(), text);
     while let Some(at) = rest.find(&beginning) {
-        let same = rest[at..]
-            .chars()
-            .zip(secret.chars())
-            .take_while(|(one, other)| one == other);
+        let same = rest[at..].chars().zip(secret.chars()).take_while(|(one, other)| one == other);
         let end = at + same.map(|(letter, _)| letter.len_utf8()).sum::<usize>();
         let is_word = is_end(rest[..at].chars().next_back()) && is_end(rest[end..].chars().next());
         hidden.push_str(&rest[..at]);
@@ -143,12 +140,8 @@ mod tests {
     fn after(requests: &[&[&str]], text: &str) -> String {
         let mut secrets = SentSecrets::default();
         for words in requests {
-            secrets.record_request(
-                &words
-                    .iter()
-                    .map(|word| Bytes::copy_from_slice(word.as_bytes()))
-                    .collect::<Vec<_>>(),
-            );
+            secrets
+                .record_request(&words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect::<Vec<_>>());
         }
         secrets.redact_text(text)
     }
@@ -171,10 +164,7 @@ mod tests {
                 ("ERR what is 'Top Secret/77' of joe?", "ERR what is '***' of joe?"),
                 ("Top Secret/77", "***"),
                 ("ERR cut off: Top Secre", "ERR cut off: ***"),
-                (
-                    "ERR unknown command 'AUTH', with args beginning with: 'Top",
-                    "ERR unknown command 'AUTH'",
-                ),
+                ("ERR unknown command 'AUTH', with args beginning with: 'Top", "ERR unknown command 'AUTH'"),
             ] {
                 assert_eq!(after(&[request], text), shown, "{request:?}");
             }
@@ -200,11 +190,7 @@ mod tests {
     fn errors_within_a_transaction_have_none_either() {
         let mut secrets = SentSecrets::default();
         secrets.record_request(&request(["CONFIG", "SET", "requirepass", "TopSecret77"]));
-        let reply = Reply::Array(vec![
-            Reply::OK,
-            Reply::error("ERR TopSecret77"),
-            Reply::bulk("TopSecret77"),
-        ]);
+        let reply = Reply::Array(vec![Reply::OK, Reply::error("ERR TopSecret77"), Reply::bulk("TopSecret77")]);
         let shown = Reply::Array(vec![Reply::OK, Reply::error("ERR ***"), Reply::bulk("TopSecret77")]);
         assert_eq!(secrets.redact_reply(reply), shown);
     }

@@ -42,10 +42,9 @@ impl Subscription {
         self.0.expect_any();
         match self.0.next_reply().await? {
             Reply::Array(parts) => Ok(match parts.as_slice() {
-                [_, Reply::Bulk(channel), Reply::Bulk(text)] => PubSubEvent::Message {
-                    channel: channel.clone(),
-                    text: text.clone(),
-                },
+                [_, Reply::Bulk(channel), Reply::Bulk(text)] => {
+                    PubSubEvent::Message { channel: channel.clone(), text: text.clone() }
+                }
                 [_, _] => PubSubEvent::Pong,
                 _ => PubSubEvent::Confirmation,
             }),

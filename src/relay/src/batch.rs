@@ -15,11 +15,8 @@ pub const APPLY_SCRIPT: &str = include_str!("scripts/apply.lua");
 /// Lua script that either claims a side for a relay, or writes the relay's first mark.
 pub const CLAIM_SCRIPT: &str = include_str!("scripts/claim.lua");
 /// Lua script that reads the values of the keys in a [`CopyRequest`].
-pub const COPY_SCRIPT: &str = concat!(
-    "#!lua flags=allow-oom\n",
-    include_str!("scripts/size.lua"),
-    include_str!("scripts/copy.lua")
-);
+pub const COPY_SCRIPT: &str =
+    concat!("#!lua flags=allow-oom\n", include_str!("scripts/size.lua"), include_str!("scripts/copy.lua"));
 /// Lua script that reads the members named in a [`CopyRequest`].
 pub const MEMBERS_SCRIPT: &str = include_str!("scripts/members.lua");
 /// Lua script that executes an [`ExpiryLookup`].
@@ -27,11 +24,8 @@ pub const LOOKUP_SCRIPT: &str = include_str!("scripts/lookup.lua");
 /// Lua script that restores an evicted mark.
 pub const RESTORE_MARK_SCRIPT: &str = include_str!("scripts/restore_mark.lua");
 /// Lua script that counts big keys.
-pub const COUNT_BIG_KEYS_SCRIPT: &str = concat!(
-    "#!lua flags=no-writes\n",
-    include_str!("scripts/size.lua"),
-    include_str!("scripts/big.lua")
-);
+pub const COUNT_BIG_KEYS_SCRIPT: &str =
+    concat!("#!lua flags=no-writes\n", include_str!("scripts/size.lua"), include_str!("scripts/big.lua"));
 /// Lua script that computes key digests. Equal values have equal digests, whatever their internal
 /// encoding.
 pub const DIGEST_SCRIPT: &str = include_str!("scripts/digest.lua");
@@ -142,11 +136,8 @@ pub enum KeyDump {
 
 /// The types whose members can be copied separately, with their names in Redis and the commands
 /// that scan them.
-pub const MEMBER_TYPES: [(MemberType, &str, &str); 3] = [
-    (MemberType::Hash, "hash", "HSCAN"),
-    (MemberType::Set, "set", "SSCAN"),
-    (MemberType::SortedSet, "zset", "ZSCAN"),
-];
+pub const MEMBER_TYPES: [(MemberType, &str, &str); 3] =
+    [(MemberType::Hash, "hash", "HSCAN"), (MemberType::Set, "set", "SSCAN"), (MemberType::SortedSet, "zset", "ZSCAN")];
 
 impl KeyDump {
     /// Returns the `DEL` or `RESTORE` command that gives `key` this value. `None` for a big key.
@@ -156,14 +147,7 @@ impl KeyDump {
             Self::Absent => Some(vec![word("DEL"), key.clone()]),
             Self::Dump { dump, expires_ms } => {
                 let time = expires_ms.to_string().into();
-                Some(vec![
-                    word("RESTORE"),
-                    key.clone(),
-                    time,
-                    dump.clone(),
-                    word("REPLACE"),
-                    word("ABSTTL"),
-                ])
+                Some(vec![word("RESTORE"), key.clone(), time, dump.clone(), word("REPLACE"), word("ABSTTL")])
             }
             Self::Big { .. } | Self::Members(..) => None,
         }
@@ -217,12 +201,7 @@ impl BatchStep {
         let mut rest = words.into_iter();
         let (name, words) = (rest.next().unwrap_or_default(), rest.len());
         arguments.extend(rest.chain(last));
-        StepShape {
-            words,
-            name,
-            way,
-            is_float,
-        }
+        StepShape { words, name, way, is_float }
     }
 }
 
@@ -295,17 +274,9 @@ mod tests {
             BatchStep::Run(words("HSETEX e KEEPTTL FIELDS 1 f 1.5")),
         ];
         let (behind, mark) = Default::default();
-        let arguments = Batch {
-            expected_stamp: behind,
-            mark,
-            steps,
-        }
-        .arguments(0);
+        let arguments = Batch { expected_stamp: behind, mark, steps }.arguments(0);
         let forms = r#"["run","SET",2,5,0],["timed","SET",4,7,0],["expire","",2,11,0],["partial","INCR",1,15,0],["run","HSETEX",6,17,1]"#;
         assert_eq!(arguments[3], format!("[[{forms}],[1,2,3,1,4,5]]"));
-        assert_eq!(
-            arguments[4..],
-            words("a 1 b 2 PXAT 5 c 70 d 3 n 9 e KEEPTTL FIELDS 1 f 1.5")
-        );
+        assert_eq!(arguments[4..], words("a 1 b 2 PXAT 5 c 70 d 3 n 9 e KEEPTTL FIELDS 1 f 1.5"));
     }
 }

@@ -32,8 +32,7 @@ fn mix(value: u64) -> u64 {
 
 fn hash(key: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    key.chunks(8)
-        .fold(mix(key.len() as u64 + 1), |hash, bytes| mix(hash ^ word(bytes)))
+    key.chunks(8).fold(mix(key.len() as u64 + 1), |hash, bytes| mix(hash ^ word(bytes)))
 }
 
 impl KeyFilter {
@@ -68,9 +67,7 @@ mod tests {
 
     #[test]
     fn it_has_every_key_that_was_added_and_few_others() {
-        let (mut filter, key) = (KeyFilter::default(), |number: u32| {
-            format!("cart:{number}").into_bytes()
-        });
+        let (mut filter, key) = (KeyFilter::default(), |number: u32| format!("cart:{number}").into_bytes());
         (0..100_000).for_each(|number| filter.add(&key(number)));
         assert!((0..100_000).all(|number| filter.has(&key(number))));
         let others = (100_000..200_000).filter(|number| filter.has(&key(*number))).count();

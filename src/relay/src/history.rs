@@ -61,9 +61,7 @@ impl SideHistory {
         for promotion in promotions {
             let path = tree.path(&position(&promotion.replid, ALL));
             let shared = path.iter().find_map(|at| history.shared_until(&at.replid, at.offset));
-            history
-                .branches
-                .extend(shared.map(|shared| (promotion.replid.clone(), shared)));
+            history.branches.extend(shared.map(|shared| (promotion.replid.clone(), shared)));
         }
         history
     }
@@ -115,9 +113,7 @@ impl SideHistory {
 
     /// Whether the side is known to lack the byte of history `id` at `offset`.
     pub(crate) fn has_lost(&self, id: &str, offset: u64) -> bool {
-        let kept = self
-            .shared_until(id, offset)
-            .or_else(|| self.lost_after.get(id).copied());
+        let kept = self.shared_until(id, offset).or_else(|| self.lost_after.get(id).copied());
         kept.is_some_and(|kept| kept < offset)
     }
 }
@@ -133,10 +129,7 @@ mod tests {
         let promotion = |process: &str, (replid, offset): (&str, u64)| Promotion {
             process: RunId::new(process),
             replid: format!("of-{process}").into(),
-            fork: Fork {
-                replid: replid.into(),
-                first: offset + 1,
-            },
+            fork: Fork { replid: replid.into(), first: offset + 1 },
         };
         let ids = ReplicationIds {
             id: id.to_owned(),

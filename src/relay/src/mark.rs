@@ -72,20 +72,9 @@ impl fmt::Display for RelayMark {
             (false, FillMode::Saving) => "saves",
         };
         let Self {
-            stamp,
-            epoch,
-            term,
-            fill_generation: fills,
-            id,
-            applied,
-            conflicts_checked: judged,
-            confirmed,
-            ..
+            stamp, epoch, term, fill_generation: fills, id, applied, conflicts_checked: judged, confirmed, ..
         } = self;
-        write!(
-            f,
-            "{stamp} {FORMAT} {role} {epoch} {term} {fills} {id} {applied} {judged} {confirmed}"
-        )
+        write!(f, "{stamp} {FORMAT} {role} {epoch} {term} {fills} {id} {applied} {judged} {confirmed}")
     }
 }
 
@@ -93,10 +82,7 @@ impl RelayMark {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         let (relay, batch) = words.next()?.split_once(':')?;
-        let stamp = BatchStamp {
-            relay: u64::from_str_radix(relay, 16).ok()?,
-            batch: batch.parse().ok()?,
-        };
+        let stamp = BatchStamp { relay: u64::from_str_radix(relay, 16).ok()?, batch: batch.parse().ok()? };
         let (decides, filling) = match (words.next()?, words.next()?) {
             (FORMAT, "decides") => (true, FillMode::No),
             (FORMAT, "follows") => (false, FillMode::No),
@@ -140,10 +126,7 @@ mod tests {
     fn the_text_of_a_mark_is_fixed() {
         let text = "1f:7 1 saves 40 2 3 a09f52 900 800 70";
         let mark = RelayMark::parse(text.as_bytes()).unwrap();
-        assert_eq!(
-            (mark.stamp, mark.filling),
-            (BatchStamp { relay: 31, batch: 7 }, FillMode::Saving)
-        );
+        assert_eq!((mark.stamp, mark.filling), (BatchStamp { relay: 31, batch: 7 }, FillMode::Saving));
         assert_eq!([mark.epoch, mark.term, mark.fill_generation], [40, 2, 3]);
         assert_eq!([mark.applied, mark.conflicts_checked, mark.confirmed], [900, 800, 70]);
         assert_eq!(mark.text(), text);

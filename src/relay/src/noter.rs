@@ -124,11 +124,7 @@ impl StreamAnnotator {
     /// `mark` is the value of the mark at that offset or a little earlier.
     pub fn new(from: u64, mark: Option<Bytes>, style: FieldExpiryStyle) -> Self {
         Self {
-            note: StreamNote {
-                from,
-                to: from,
-                ..StreamNote::default()
-            },
+            note: StreamNote { from, to: from, ..StreamNote::default() },
             mark: mark.map(|text| (text, MarkState::Present)),
             style,
             ..Self::default()
@@ -167,17 +163,11 @@ impl StreamAnnotator {
                 *state = MarkState::Deleted(end);
             }
         } else if let Some(text) = words.get(2).filter(|_| is_mark) {
-            (self.mark, self.is_in_batch) = (
-                Some((Bytes::copy_from_slice(text), MarkState::Present)),
-                self.is_in_transaction,
-            );
+            (self.mark, self.is_in_batch) =
+                (Some((Bytes::copy_from_slice(text), MarkState::Present)), self.is_in_transaction);
         } else if is("HDEL") || is("HGETDEL") {
             if self.style != FieldExpiryStyle::None {
-                self.field_deletions.push(FieldDeletion {
-                    key: key.clone(),
-                    end,
-                    cleanup: None,
-                });
+                self.field_deletions.push(FieldDeletion { key: key.clone(), end, cleanup: None });
             }
         } else if !self.is_in_batch && is_partial(words) {
             self.partial_writes.push((end, key.clone()));
@@ -187,11 +177,7 @@ impl StreamAnnotator {
     /// Records a keyspace event. Returns `false` if too many events are pending.
     pub fn on_event(&mut self, event: KeyEvent, key: &[u8]) -> bool {
         let key = Bytes::copy_from_slice(key);
-        let events = if event.is_about_fields() {
-            &mut self.field_events
-        } else {
-            &mut self.key_events
-        };
+        let events = if event.is_about_fields() { &mut self.field_events } else { &mut self.key_events };
         events.entry(key).or_default().push_back(event);
         self.key_events.len() + self.field_events.len() <= EVENTS_MAX
     }
@@ -204,8 +190,7 @@ impl StreamAnnotator {
             false => (self.noted_ms, LOOKUP_INTERVAL_MS),
             true => (self.note.first_ms, NOTE_INTERVAL_MS),
         };
-        self.has_writes
-            .then(|| interval_ms.saturating_sub(now_ms.abs_diff(since_ms)))
+        self.has_writes.then(|| interval_ms.saturating_sub(now_ms.abs_diff(since_ms)))
     }
 
     /// Whether the next note covers deletions, and so needs all events published so far.
@@ -251,10 +236,7 @@ impl StreamAnnotator {
             (!field_expiries.is_empty()).then_some(RelaySignal::FieldExpiries(field_expiries)),
             Some(RelaySignal::Note(note)),
         ];
-        StreamNotes {
-            lookups,
-            signals: signals.into_iter().flatten().collect(),
-        }
+        StreamNotes { lookups, signals: signals.into_iter().flatten().collect() }
     }
 
     /// Matches each key's commands with its events in their order. If there are more commands, the
@@ -279,12 +261,7 @@ impl StreamAnnotator {
                     false => events.pop_front() == Some(KeyEvent::FieldsExpired),
                 };
                 continues = is_expiry;
-                expiries.extend(
-                    [Some(deletion.end), deletion.cleanup]
-                        .into_iter()
-                        .flatten()
-                        .filter(|_| is_expiry),
-                );
+                expiries.extend([Some(deletion.end), deletion.cleanup].into_iter().flatten().filter(|_| is_expiry));
             }
             self.expiring.extend(is_expiry.then(|| key.clone()));
             self.field_events.extend((!events.is_empty()).then_some((key, events)));

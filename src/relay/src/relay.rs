@@ -307,10 +307,7 @@ impl Relay {
     /// Whether the relay has room for more units of the decider's stream.
     pub fn wants_decider_units(&self) -> bool {
         self.waiting.len() < WAITING_MAX
-            && self
-                .waiting
-                .back()
-                .is_none_or(|last| last.end - self.handled < self.limits.window_bytes as u64)
+            && self.waiting.back().is_none_or(|last| last.end - self.handled < self.limits.window_bytes as u64)
     }
 
     /// Queues the next unit of the decider's stream.
@@ -394,35 +391,24 @@ impl Relay {
     /// Returns the replication lag: the age of the oldest unconfirmed follower write or batch, and
     /// at least half a round trip to the decider.
     pub fn lag_ms(&self) -> u64 {
-        let oldest = self
-            .follower_times
-            .latest_ms(self.echoed + 1)
-            .filter(|_| self.flights.has_any(self.echoed));
+        let oldest = self.follower_times.latest_ms(self.echoed + 1).filter(|_| self.flights.has_any(self.echoed));
         // Count unconfirmed batches too: a stalled stream shows no writes, and would otherwise look free of lag.
         let batches = [&self.to_decider, &self.to_follower].map(Outbox::oldest_ms);
         let waits = batches.into_iter().chain([oldest]).flatten().min();
-        waits
-            .map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms))
-            .max(self.round_trip_ms / 2)
+        waits.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms)).max(self.round_trip_ms / 2)
     }
 
     /// Returns how many bytes of the follower's stream have not yet reappeared in the decider's
     /// stream.
     pub fn lag_bytes(&self) -> u64 {
-        if self.flights.has_any(self.echoed) {
-            self.scouted - self.echoed
-        } else {
-            0
-        }
+        if self.flights.has_any(self.echoed) { self.scouted - self.echoed } else { 0 }
     }
 
     /// Flushes a batch to the follower when due, so that its mark records progress even without
     /// writes.
     fn report_progress(&mut self) {
         let is_due = |since_ms: u64, limit_ms| self.now_ms.abs_diff(since_ms) >= limit_ms;
-        let is_stale = self
-            .stale_since_ms
-            .is_some_and(|since_ms| is_due(since_ms, PROGRESS_MS));
+        let is_stale = self.stale_since_ms.is_some_and(|since_ms| is_due(since_ms, PROGRESS_MS));
         let has_room = self.to_follower.has_room(self.limits.window_bytes);
         let is_wanted = is_stale || self.unsettled.has_set_updates() || is_due(self.to_follower.sent_ms, HEARTBEAT_MS);
         if self.to_follower.has_steps() || is_wanted && has_room {
@@ -472,11 +458,7 @@ impl Relay {
         self.rivals.sweep(seen);
         self.rival_log.sweep(seen);
         self.stranded_end.take_if(|end| *end <= self.echoed);
-        while let Some(first) = self
-            .edited_flights
-            .first_entry()
-            .filter(|first| *first.key() <= self.echoed)
-        {
+        while let Some(first) = self.edited_flights.first_entry().filter(|first| *first.key() <= self.echoed) {
             first.remove();
         }
         self.decider_times.forget_until(seen);

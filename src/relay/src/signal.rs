@@ -125,11 +125,9 @@ impl RelaySignal {
                     let times = times.iter().copied().map(KeyExpiry);
                     Self::WriteTimes(offsets(steps).into_iter().zip(times).collect())
                 }
-                (b't', &[relay, number, ref times @ ..]) => Self::KeyTimes {
-                    relay,
-                    number,
-                    times: times.iter().copied().map(KeyExpiry).collect(),
-                },
+                (b't', &[relay, number, ref times @ ..]) => {
+                    Self::KeyTimes { relay, number, times: times.iter().copied().map(KeyExpiry).collect() }
+                }
                 (b'o', &[basis, at_ms]) => Self::Own { basis, at_ms },
                 (b'n', &[from, to, first_ms, last_ms, ref behind @ ..]) => Self::Note(StreamNote {
                     from,
@@ -158,10 +156,9 @@ impl RelaySignal {
                 let times = writes.iter().map(|(_, time)| time.0);
                 with_numbers('a', steps(writes.iter().map(|(end, _)| *end)).chain(times))
             }
-            Self::KeyTimes { relay, number, times } => with_numbers(
-                't',
-                [*relay, *number].into_iter().chain(times.iter().map(|time| time.0)),
-            ),
+            Self::KeyTimes { relay, number, times } => {
+                with_numbers('t', [*relay, *number].into_iter().chain(times.iter().map(|time| time.0)))
+            }
             Self::Unsupported(name) => with_key(b"u", name),
             Self::Gone(key) => with_key(b"g", key),
             Self::Deleted(key) => with_key(b"d", key),
@@ -186,11 +183,7 @@ impl RelaySignal {
 
     /// Returns the `PUBLISH` command that sends this signal.
     pub fn command(&self) -> Vec<Bytes> {
-        vec![
-            Bytes::from_static(b"PUBLISH"),
-            Bytes::from_static(SIGNAL_CHANNEL.as_bytes()),
-            self.text(),
-        ]
+        vec![Bytes::from_static(b"PUBLISH"), Bytes::from_static(SIGNAL_CHANNEL.as_bytes()), self.text()]
     }
 }
 
@@ -241,11 +234,7 @@ mod tests {
             RelaySignal::Evictions(vec![700, 720]),
             RelaySignal::FieldExpiries(vec![700]),
             RelaySignal::WriteTimes(vec![(700, KeyExpiry::NEVER), (720, time)]),
-            RelaySignal::KeyTimes {
-                relay: u64::MAX,
-                number: 2,
-                times: vec![KeyExpiry::MISSING, time],
-            },
+            RelaySignal::KeyTimes { relay: u64::MAX, number: 2, times: vec![KeyExpiry::MISSING, time] },
             RelaySignal::Removed("a key".into(), time),
             RelaySignal::FieldsGone("a key".into(), vec!["1 a".into(), "".into()]),
         ] {

@@ -157,9 +157,7 @@ impl StartPlan {
             marks[at].is_some_and(|own| is_filled(own) && !is_beyond_repair(at, own))
         };
         let newest = (0..2).filter_map(|at| Some((at, marks[at].filter(|mark| mark.term == term)?)));
-        let last = newest
-            .map(|(at, mark)| if mark.is_decider { at } else { 1 - at })
-            .next();
+        let last = newest.map(|(at, mark)| if mark.is_decider { at } else { 1 - at }).next();
         let by_marks = last.and_then(|last| match is_whole(0) && is_whole(1) {
             true => choose_decider(last, wish.decider, rests),
             false if defects::is_on(Mutation::CopiedFromEmptySide) => Some(last),
@@ -223,11 +221,7 @@ impl StartPlan {
             || first[follower].confirmed < sides[follower].retained_after;
         // Do not start at the oldest retained byte: only offsets from marks are known to be command boundaries.
         let readable = |at: usize, byte: u64, otherwise: u64| {
-            if byte < sides[at].retained_after {
-                otherwise
-            } else {
-                byte
-            }
+            if byte < sides[at].retained_after { otherwise } else { byte }
         };
         first[follower].confirmed = readable(follower, first[follower].confirmed, applied[follower]);
         first[follower].conflicts_checked = readable(decider, first[follower].conflicts_checked, applied[decider]);
@@ -272,9 +266,7 @@ impl StartPlan {
         });
         // The follower's last batches are of the former stream, which ends before the new one begins.
         let has_fork = is_interrupted[decider] && rests[decider] == ResumePoint::Gone;
-        let former = marks[decider]
-            .filter(|_| has_fork)
-            .map_or(u64::MAX, |old| old.confirmed);
+        let former = marks[decider].filter(|_| has_fork).map_or(u64::MAX, |old| old.confirmed);
         let resumed = resumable.filter(|_| needed == FillMode::No);
         Ok(Self {
             resumes_fill: resumed.is_some(),
@@ -340,9 +332,7 @@ mod tests {
             events[at](&mut side);
             side
         });
-        StartPlan::plan(&sides, wish, None, 1, 1)
-            .ok()
-            .map(|start| start.decider)
+        StartPlan::plan(&sides, wish, None, 1, 1).ok().map(|start| start.decider)
     }
 
     #[test]
@@ -362,12 +352,7 @@ mod tests {
             ([NOTHING, RESTORED], Some(1), 1),
         ];
         for (row, (events, alone, after_takeover)) in cases.into_iter().enumerate() {
-            let wish = |decider, fill| DesiredRoles {
-                epoch: 0,
-                decider,
-                fill,
-                flush: 0,
-            };
+            let wish = |decider, fill| DesiredRoles { epoch: 0, decider, fill, flush: 0 };
             assert_eq!(source(events, wish(0, None)), alone, "row {row}");
             assert_eq!(source(events, wish(1, None)), Some(after_takeover), "row {row}");
             assert_eq!(source(events, wish(0, Some((0, 5)))), alone.or(Some(1)), "row {row}");

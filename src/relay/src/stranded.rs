@@ -106,10 +106,7 @@ impl StrandedWrites {
             commands.push(write.args.clone());
             match write.detached().filter(|_| !self.is_too_large) {
                 Some(write) if write.touches[0].replaces_key() => {
-                    write
-                        .split_by_access()
-                        .into_iter()
-                        .for_each(|part| self.add(part, None, unit.end));
+                    write.split_by_access().into_iter().for_each(|part| self.add(part, None, unit.end));
                 }
                 Some(write) => self.add(write, expiry, unit.end),
                 None => {}
@@ -148,32 +145,17 @@ impl StrandedWrites {
 
     fn forget(&mut self, key: &[u8]) {
         let history = self.keys.remove(key).unwrap_or_default();
-        history
-            .writes
-            .into_iter()
-            .chain(history.ended_by)
-            .for_each(|at| self.remove(at));
+        history.writes.into_iter().chain(history.ended_by).for_each(|at| self.remove(at));
     }
 
     /// Keeps only the write that has given an expired key its time, because the other side may have the key without that.
     fn expire(&mut self, key: &[u8]) {
         let Some(history) = self.keys.get_mut(key) else { return };
-        let sets_time = |at: &usize| {
-            self.writes[*at]
-                .as_ref()
-                .is_some_and(|(write, _)| write.expiry_ms().is_some())
-        };
-        let last = history
-            .writes
-            .iter()
-            .rposition(sets_time)
-            .map(|place| history.writes.remove(place));
+        let sets_time = |at: &usize| self.writes[*at].as_ref().is_some_and(|(write, _)| write.expiry_ms().is_some());
+        let last = history.writes.iter().rposition(sets_time).map(|place| history.writes.remove(place));
         let ended_by = last.or_else(|| history.ended_by.take());
         self.forget(key);
-        let history = KeyHistory {
-            ended_by,
-            ..KeyHistory::default()
-        };
+        let history = KeyHistory { ended_by, ..KeyHistory::default() };
         self.keys.insert(InlineName::from_slice(key), history);
     }
 
@@ -186,9 +168,7 @@ impl StrandedWrites {
     /// Returns each write with its time, and with the expiry time that its key gets if the write creates it. Without one it creates no
     /// key, which might never expire.
     pub(crate) fn finish(self) -> impl Iterator<Item = (WriteCommand, u64, Option<KeyExpiry>)> {
-        let Self {
-            times, writes, keys, ..
-        } = self;
+        let Self { times, writes, keys, .. } = self;
         writes.into_iter().enumerate().filter_map(move |(at, write)| {
             let (write, end) = write?;
             let history = keys.get(&write.touches[0].key[..]);
@@ -231,12 +211,8 @@ mod tests {
     fn delivered(stream: &str) -> Vec<String> {
         let mut stranded = StrandedWrites::default();
         for (command, end) in stream.split(", ").zip(1..) {
-            let note = StreamNote {
-                from: end - 2.min(end),
-                to: end - 1,
-                expiries: vec![end - 1],
-                ..StreamNote::default()
-            };
+            let note =
+                StreamNote { from: end - 2.min(end), to: end - 1, expiries: vec![end - 1], ..StreamNote::default() };
             let words = match command {
                 "(expired)" => RelaySignal::Note(note).command(),
                 _ => command.split(' ').map(|word| word.to_owned().into()).collect(),
@@ -253,10 +229,7 @@ mod tests {
 
     #[test]
     fn only_writes_that_still_matter_are_delivered() {
-        assert_eq!(
-            delivered("HSET a f 1, SET b 1, MSET a 2 c 3, DEL c"),
-            ["SET b 1 @0", "MSET a 2 @0", "DEL c @0"]
-        );
+        assert_eq!(delivered("HSET a f 1, SET b 1, MSET a 2 c 3, DEL c"), ["SET b 1 @0", "MSET a 2 @0", "DEL c @0"]);
         assert_eq!(delivered("SET a 1, RENAME a b, SET a 2").len(), 3);
         assert_eq!(delivered("SET a 1, MULTI, SET b 1"), ["SET a 1 @0"]);
     }
@@ -268,9 +241,6 @@ mod tests {
             ["SET a 1 PXAT 9 @9", "PEXPIREAT a 9 @9"]
         );
         assert_eq!(delivered("SET a 1 PXAT 5, PERSIST a"), ["SET a 1 @0", "PERSIST a @0"]);
-        assert_eq!(
-            delivered("INCR a, PEXPIREAT a 7, INCR b"),
-            ["INCR a @7", "PEXPIREAT a 7 @7", "INCR b @?"]
-        );
+        assert_eq!(delivered("INCR a, PEXPIREAT a 7, INCR b"), ["INCR a @7", "PEXPIREAT a 7 @7", "INCR b @?"]);
     }
 }

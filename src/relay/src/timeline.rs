@@ -20,24 +20,13 @@ pub(super) struct Timeline(VecDeque<Span>);
 
 impl Timeline {
     pub(super) fn take(&mut self, note: &StreamNote) {
-        let StreamNote {
-            from,
-            to,
-            first_ms,
-            last_ms,
-            ..
-        } = *note;
+        let StreamNote { from, to, first_ms, last_ms, .. } = *note;
         match self.0.back_mut() {
             Some(last) if to <= last.to => {}
             Some(last) if from <= last.to && last_ms.abs_diff(last.first_ms) <= JOINED_MS => {
                 (last.to, last.last_ms) = (to, last_ms)
             }
-            _ => self.0.push_back(Span {
-                from,
-                to,
-                first_ms,
-                last_ms,
-            }),
+            _ => self.0.push_back(Span { from, to, first_ms, last_ms }),
         }
     }
 

@@ -202,10 +202,7 @@ impl KeyWrites {
     /// Returns the members that writes after offset `since` may have given a score up to `highest`.
     pub(super) fn members_up_to(&self, highest: Option<Score>, since: u64) -> impl Iterator<Item = &[u8]> {
         let is_met = move |member: &Member| member.last > since && member.score <= highest;
-        self.members
-            .iter()
-            .filter(move |(_, member)| is_met(member))
-            .map(|(name, _)| &name[..])
+        self.members.iter().filter(move |(_, member)| is_met(member)).map(|(name, _)| &name[..])
     }
 
     /// Whether the writes after offset `since` may remove by score what they have added.
@@ -280,11 +277,7 @@ impl KeyWrites {
                 let member = self.members.entry(InlineName::from_slice(name)).or_default();
                 let is_scored = member.replaced.max(member.added).max(member.ordered) > 0;
                 if way != AccessKind::Removes {
-                    member.score = if is_scored {
-                        member.score.min(touch.score)
-                    } else {
-                        touch.score
-                    };
+                    member.score = if is_scored { member.score.min(touch.score) } else { touch.score };
                 }
                 member.last = end;
                 if touch.resets() {
@@ -305,10 +298,7 @@ impl KeyWrites {
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.written
-            .max(self.ordered)
-            .max(self.expired)
-            .max(self.fields_expired)
+        self.written.max(self.ordered).max(self.expired).max(self.fields_expired)
     }
 }
 

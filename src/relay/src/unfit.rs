@@ -46,10 +46,7 @@ fn incompatibility(item: &StreamItem) -> Option<String> {
     let name = || String::from_utf8_lossy(&write.args[0]).to_uppercase();
     Some(match write.reach {
         _ if write.args.len() > ARGS_MAX && write.split_by_arg_limit().is_none() => {
-            format!(
-                "{} with more than {ARGS_MAX} arguments: only the authoritative region keeps it",
-                name()
-            )
+            format!("{} with more than {ARGS_MAX} arguments: only the authoritative region keeps it", name())
         }
         _ if write.is("SET") && has_nx() => "SET NX: can succeed in both regions".to_owned(),
         _ if ["SETNX", "MSETNX", "HSETNX"].iter().any(|name| write.is(name)) => {
@@ -80,10 +77,7 @@ mod tests {
         };
         assert_eq!(why("set lock 1 nx").unwrap(), "SET NX");
         assert_eq!(why("lpop queue").unwrap(), "LPOP");
-        assert_eq!(
-            why(&format!("SUNIONSTORE to{}", " a".repeat(16))).unwrap(),
-            "SUNIONSTORE with many keys"
-        );
+        assert_eq!(why(&format!("SUNIONSTORE to{}", " a".repeat(16))).unwrap(), "SUNIONSTORE with many keys");
         let long = format!("MSETNX{}", " k v".repeat(ARGS_MAX));
         assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 arguments");
         let unit = ["SET k 0 PXAT 5", "INCRBY k 1"].map(|command| {

@@ -99,18 +99,12 @@ pub struct UnitAssembler {
 impl UnitAssembler {
     /// Creates an assembler that never waits for notes, for a stream that may have none.
     pub fn without_waiting() -> Self {
-        Self {
-            noted: u64::MAX,
-            ..Self::default()
-        }
+        Self { noted: u64::MAX, ..Self::default() }
     }
 
     /// Creates an assembler for the stream of one side.
     pub fn for_side(side: RelaySide) -> Self {
-        Self {
-            is_decider: side == RelaySide::Decider,
-            ..Self::default()
-        }
+        Self { is_decider: side == RelaySide::Decider, ..Self::default() }
     }
 
     /// Adds the next command, which ends at stream offset `end`.
@@ -121,8 +115,7 @@ impl UnitAssembler {
         } else if is("SELECT") {
             self.is_elsewhere = words.get(1).is_some_and(|number| number != "0");
         } else if is("FLUSHALL") || is("FLUSHDB") && !self.is_elsewhere {
-            self.open
-                .extend([StreamItem::Unsupported(words[0].clone()), StreamItem::Emptied]);
+            self.open.extend([StreamItem::Unsupported(words[0].clone()), StreamItem::Emptied]);
         } else if let Some(item) = self.item(words, end) {
             match &item {
                 StreamItem::Signal(signal) => self.take_signal(signal),
@@ -270,11 +263,7 @@ impl UnitAssembler {
         let waits = |item: &StreamItem| item.awaits_note().is_some_and(|end| end > self.noted);
         if !self.lacks_notes && first.items.iter().any(waits) {
             let since_ms = *self.waits_since_ms.get_or_insert(now_ms);
-            let limit_ms = if self.is_decider {
-                REMOTE_NOTE_MS_MAX
-            } else {
-                NOTE_MS_MAX
-            };
+            let limit_ms = if self.is_decider { REMOTE_NOTE_MS_MAX } else { NOTE_MS_MAX };
             if now_ms.abs_diff(since_ms) < limit_ms && last.end - first.end < HELD_BYTES_MAX {
                 return None;
             }
@@ -317,11 +306,7 @@ fn finish(items: &mut Vec<StreamItem>) {
 /// Gives partial writes without a note the expiry time that their transaction shows: one that it
 /// sets, or none if it rebuilds the key without setting one.
 fn infer_expiry_times(items: &mut [StreamItem]) {
-    if items.len() < 2
-        || !items
-            .iter()
-            .any(|item| matches!(item, StreamItem::PartialWrite(_, _, None)))
-    {
+    if items.len() < 2 || !items.iter().any(|item| matches!(item, StreamItem::PartialWrite(_, _, None))) {
         return;
     }
     let (mut times, mut deleted) = (BTreeMap::new(), BTreeSet::new());
@@ -329,10 +314,7 @@ fn infer_expiry_times(items: &mut [StreamItem]) {
         if let StreamItem::Write(write) = item
             && write.is("PEXPIREAT")
         {
-            let time = write
-                .args
-                .get(2)
-                .and_then(|time| std::str::from_utf8(time).ok()?.parse().ok());
+            let time = write.args.get(2).and_then(|time| std::str::from_utf8(time).ok()?.parse().ok());
             times.extend(time.map(|time| (write.args[1].clone(), KeyExpiry(time))));
         }
     }
@@ -342,10 +324,7 @@ fn infer_expiry_times(items: &mut [StreamItem]) {
             StreamItem::Write(write) if write.is_deletion() => deleted.extend(write.keys().cloned()),
             StreamItem::PartialWrite(write, _, expiry @ None) => {
                 let is_rebuilt = deleted.contains(&write.args[1]) && !write.touches[0].counts();
-                *expiry = times
-                    .get(&write.args[1])
-                    .copied()
-                    .or(is_rebuilt.then_some(KeyExpiry::NEVER));
+                *expiry = times.get(&write.args[1]).copied().or(is_rebuilt.then_some(KeyExpiry::NEVER));
             }
             _ => {}
         }

@@ -31,13 +31,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
     let mut change = ApplyContext::new(state, entry.by.clone());
     let result = run(&mut change, &entry.command);
     inherit::refresh(&mut change);
-    let ApplyContext {
-        mut events,
-        mut touched,
-        changed,
-        revision,
-        ..
-    } = change;
+    let ApplyContext { mut events, mut touched, changed, revision, .. } = change;
     if changed {
         state.header_mut().revision = revision;
     }
@@ -63,18 +57,10 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
         history::record(&before, state, &events, entry, &mut touched);
     }
     match result {
-        Ok(CommandOutcome::Done { .. }) => ApplyOutput {
-            outcome: CommandOutcome::Done {
-                revision: state.revision(),
-            },
-            events,
-            touched,
-        },
-        Ok(outcome) => ApplyOutput {
-            outcome,
-            events,
-            touched,
-        },
+        Ok(CommandOutcome::Done { .. }) => {
+            ApplyOutput { outcome: CommandOutcome::Done { revision: state.revision() }, events, touched }
+        }
+        Ok(outcome) => ApplyOutput { outcome, events, touched },
         Err(rejection) => {
             *state = before;
             ApplyOutput {
@@ -89,64 +75,32 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
 fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcome, Rejection> {
     match command {
         Command::Noop => {}
-        Command::Monitor {
-            name,
-            primary,
-            host,
-            quorum,
-            settings,
-        } => groups::monitor(change, name, &monitored(*primary, host, *quorum), settings)?,
+        Command::Monitor { name, primary, host, quorum, settings } => {
+            groups::monitor(change, name, &monitored(*primary, host, *quorum), settings)?
+        }
         Command::Share { settings } => nodes::set_shared(change, settings)?,
         Command::Remove { name } => groups::remove(change, name)?,
         Command::Set { name, settings } => groups::set(change, name, settings)?,
         Command::Reset { groups } => return groups::reset(change, groups),
         Command::Learn { group, on, members } => groups::learn(change.group_at_version(*group, *on)?, change, members),
-        Command::Outage {
-            group,
-            on,
-            votes,
-            silent_ms,
-            replicas,
-        } => {
-            let outage = failover::NewOutage {
-                votes: *votes,
-                silent_ms: *silent_ms,
-            };
+        Command::Outage { group, on, votes, silent_ms, replicas } => {
+            let outage = failover::NewOutage { votes: *votes, silent_ms: *silent_ms };
             failover::outage(change.idle_group(*group, *on)?, change, outage, replicas);
         }
         Command::OutageOver { group, on } => failover::outage_over(change.idle_group(*group, *on)?, change),
-        Command::OpenFailover {
-            group,
-            on,
-            kind,
-            votes,
-            silent_ms,
-            candidate,
-            run_id,
-            check,
-            gap_ms,
-        } => {
+        Command::OpenFailover { group, on, kind, votes, silent_ms, candidate, run_id, check, gap_ms } => {
             let opening = failover::FailoverOpening {
                 kind: *kind,
                 check: *check,
                 gap_ms: *gap_ms,
-                outage: failover::NewOutage {
-                    votes: *votes,
-                    silent_ms: *silent_ms,
-                },
+                outage: failover::NewOutage { votes: *votes, silent_ms: *silent_ms },
                 candidate: *candidate,
                 run_id,
                 twin: None,
             };
             failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
-        Command::OpenSplit {
-            group,
-            on,
-            candidate,
-            run_id,
-            twin,
-        } => {
+        Command::OpenSplit { group, on, candidate, run_id, twin } => {
             let opening = failover::FailoverOpening {
                 kind: FailoverKind::Coordinated,
                 check: DurabilityCheck::default(),
@@ -158,55 +112,30 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             };
             failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
-        Command::CompleteSplit {
-            group,
-            on,
-            epoch,
-            proof,
-            twin,
-        } => failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, Some(twin))?,
-        Command::CompletePromotion {
-            group,
-            on,
-            epoch,
-            proof,
-        } => failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, None)?,
-        Command::AbortFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        } => failover::abort(change.in_failover(*group, *on, *epoch)?, change, fault)?,
-        Command::UndoFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        } => failover::undo(change.in_failover(*group, *on, *epoch)?, change, fault)?,
-        Command::Reconfigured {
-            group,
-            on,
-            epoch,
-            steps,
-        } => failover::reconfigured(change.in_failover(*group, *on, *epoch)?, change, steps)?,
-        Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out,
-        } => failover::end(change.in_failover(*group, *on, *epoch)?, change, *timed_out)?,
-        Command::Adopt {
-            group,
-            on,
-            primary,
-            proof,
-        } => failover::adopt(change.idle_group(*group, *on)?, change, *primary, proof)?,
-        Command::Repaired {
-            group,
-            on,
-            member,
-            was_primary,
-        } => failover::repaired(&change.group_at_version(*group, *on)?, change, *member, *was_primary),
+        Command::CompleteSplit { group, on, epoch, proof, twin } => {
+            failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, Some(twin))?
+        }
+        Command::CompletePromotion { group, on, epoch, proof } => {
+            failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, None)?
+        }
+        Command::AbortFailover { group, on, epoch, fault } => {
+            failover::abort(change.in_failover(*group, *on, *epoch)?, change, fault)?
+        }
+        Command::UndoFailover { group, on, epoch, fault } => {
+            failover::undo(change.in_failover(*group, *on, *epoch)?, change, fault)?
+        }
+        Command::Reconfigured { group, on, epoch, steps } => {
+            failover::reconfigured(change.in_failover(*group, *on, *epoch)?, change, steps)?
+        }
+        Command::EndFailover { group, on, epoch, timed_out } => {
+            failover::end(change.in_failover(*group, *on, *epoch)?, change, *timed_out)?
+        }
+        Command::Adopt { group, on, primary, proof } => {
+            failover::adopt(change.idle_group(*group, *on)?, change, *primary, proof)?
+        }
+        Command::Repaired { group, on, member, was_primary } => {
+            failover::repaired(&change.group_at_version(*group, *on)?, change, *member, *was_primary)
+        }
         Command::Bridge { group, on, bridges } => bridges::put(change.idle_group(*group, *on)?, change, bridges),
         Command::Keep { keepers } => bridges::assign_keepers(change, keepers),
         Command::LoseWrites { group, lost } => lost_writes::lose(change, *group, lost)?,
@@ -218,33 +147,21 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::Joined(wanted) => joined::apply(change, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
         Command::Nodes { nodes: all } => nodes::set(change, all),
-        Command::Found {
-            cluster,
-            level,
-            protected,
-            defaults,
-        } => {
+        Command::Found { cluster, level, protected, defaults } => {
             nodes::bootstrap(change, cluster, *level, defaults);
             // Do not create a revision: older nodes would not, and revisions must match on all nodes.
             change.state.header_mut().protected |= protected;
         }
         Command::Raise { level } => nodes::raise_level(change, *level),
-        Command::Configure {
-            name,
-            primary,
-            host,
-            quorum,
-            settings,
-        } => groups::configure(change, name, &monitored(*primary, host, *quorum), settings)?,
+        Command::Configure { name, primary, host, quorum, settings } => {
+            groups::configure(change, name, &monitored(*primary, host, *quorum), settings)?
+        }
         Command::Name { group, on, hosts } => hosts::name(change.group_at_version(*group, *on)?, change, hosts),
         Command::Prove { group, on } => restored::confirm_primary(change.group_at_version(*group, *on)?, change),
         Command::Stand { on, next } => order_authority::stand(change, on, next)?,
-        Command::CountOnce {
-            group,
-            on,
-            address,
-            others,
-        } => other_addresses::merge_addresses(change.group_at_version(*group, *on)?, change, *address, others)?,
+        Command::CountOnce { group, on, address, others } => {
+            other_addresses::merge_addresses(change.group_at_version(*group, *on)?, change, *address, others)?
+        }
         Command::Readdress { group, on, from, to } => {
             hosts::readdress(change.idle_group(*group, *on)?, change, *from, *to)?
         }
@@ -259,9 +176,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         }
         Command::Supervised { group } => config_files::record_supervised(change, *group)?,
     }
-    Ok(CommandOutcome::Done {
-        revision: change.revision,
-    })
+    Ok(CommandOutcome::Done { revision: change.revision })
 }
 
 /// Bundles the arguments of `MONITOR`.
@@ -325,11 +240,7 @@ impl<'a> ApplyContext<'a> {
     /// Returns a copy of the group if its version is still `on` and it has no open failover.
     pub(super) fn idle_group(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
         let group = self.group_at_version(id, on)?;
-        if group.failover.is_some() {
-            Err(Rejection::InProgress)
-        } else {
-            Ok(group)
-        }
+        if group.failover.is_some() { Err(Rejection::InProgress) } else { Ok(group) }
     }
 
     /// Returns the group and its open failover, if the version is still `on` and the failover has
@@ -352,9 +263,7 @@ impl<'a> ApplyContext<'a> {
         let is_replica = |address: &Address| *address != primary && members.contains_key(address);
         group.bridges.retain(is_replica);
         let keeps_primary = self.level() >= HALVES_LEVEL;
-        group
-            .given_up
-            .retain(|address, _| is_replica(address) || keeps_primary && *address == primary);
+        group.given_up.retain(|address, _| is_replica(address) || keeps_primary && *address == primary);
         self.touched.groups.insert(group.id);
         self.changed = true;
         let before = self.state.group(group.id);
@@ -516,27 +425,16 @@ impl<'a> ApplyContext<'a> {
 
     /// Emits an event about a group.
     pub(super) fn emit(&mut self, group: GroupId, kind: EventKind) {
-        self.events.push(Event {
-            revision: Some(self.revision),
-            group: Some(group),
-            kind,
-        });
+        self.events.push(Event { revision: Some(self.revision), group: Some(group), kind });
     }
 }
 
 /// Returns the reference to a group's primary that events use.
 pub(super) fn primary_of(group: &Group) -> InstanceRef {
-    InstanceRef::Primary {
-        group: group.name.clone(),
-        address: group.primary,
-    }
+    InstanceRef::Primary { group: group.name.clone(), address: group.primary }
 }
 
 /// Returns the reference to a group's replica that events use.
 pub(super) fn replica_of(group: &Group, address: Address) -> InstanceRef {
-    InstanceRef::Replica {
-        group: group.name.clone(),
-        address,
-        primary: group.primary,
-    }
+    InstanceRef::Replica { group: group.name.clone(), address, primary: group.primary }
 }

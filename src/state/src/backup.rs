@@ -71,11 +71,7 @@ impl Backup {
     pub fn read(file: &[u8]) -> Result<Self, BackupError> {
         if !file.starts_with(MAGIC) {
             let is_later = file.starts_with(ANY_MAGIC);
-            return Err(if is_later {
-                BackupError::Later
-            } else {
-                BackupError::Foreign
-            });
+            return Err(if is_later { BackupError::Later } else { BackupError::Foreign });
         }
         let end = file.len().checked_sub(DIGEST_BYTES).filter(|end| *end >= MAGIC.len());
         let (whole, digest) = file.split_at(end.ok_or(BackupError::Damaged)?);
@@ -109,19 +105,8 @@ mod tests {
         let group = group();
         let (cluster, level) = (ClusterId("c".into()), LEVEL);
         for command in [
-            Command::Found {
-                protected: false,
-                defaults: Default::default(),
-                cluster,
-                level,
-            },
-            Command::Monitor {
-                name: group.name,
-                primary: group.primary,
-                host: None,
-                quorum: 2,
-                settings: Vec::new(),
-            },
+            Command::Found { protected: false, defaults: Default::default(), cluster, level },
+            Command::Monitor { name: group.name, primary: group.primary, host: None, quorum: 2, settings: Vec::new() },
         ] {
             apply(&mut state, &Entry::new(command, Timestamp(5)));
         }

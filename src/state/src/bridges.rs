@@ -34,9 +34,7 @@ pub(super) fn update_after_switchover(change: &ApplyContext<'_>, group: &mut Gro
     let region_of = |address: &Address| regions.of_ip(address.ip);
     let (left, home) = (region_of(&from), region_of(&group.primary));
     group.bridges.retain(|bridge| region_of(bridge) != home);
-    let has_others = group
-        .replicas()
-        .any(|(address, _)| *address != from && region_of(address) == left);
+    let has_others = group.replicas().any(|(address, _)| *address != from && region_of(address) == left);
     if left != home && !left.is_empty() && has_others {
         group.bridges.insert(from);
     }

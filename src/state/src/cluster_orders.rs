@@ -8,10 +8,7 @@ impl State {
     /// Returns why no orders may be sent to a Redis Cluster at time `wall`, or `None` if they are
     /// allowed.
     pub fn order_blocker(&self, cluster: &RedisCluster, wall: Timestamp) -> Option<String> {
-        let is_paused = !matches!(
-            self.header().planned_work.at(wall),
-            PlannedWorkMode::On | PlannedWorkMode::Off
-        );
+        let is_paused = !matches!(self.header().planned_work.at(wall), PlannedWorkMode::On | PlannedWorkMode::Off);
         let paused = || is_paused.then(|| PlannedWorkMode::PAUSED.to_owned());
         self.observe_only_reason(cluster).or_else(paused)
     }
@@ -28,7 +25,6 @@ impl State {
         if self.config_of(&cluster.config).mode == GroupMode::Observe {
             return Some(format!("{} is in mode observe", cluster.name));
         }
-        self.is_observe_only()
-            .then(|| format!("cfgserver {}", self.header().standing))
+        self.is_observe_only().then(|| format!("cfgserver {}", self.header().standing))
     }
 }

@@ -49,24 +49,14 @@ impl fmt::Display for Entry {
 impl Entry {
     /// Creates an entry without an author.
     pub fn new(command: Command, at: Timestamp) -> Self {
-        Self {
-            command,
-            at,
-            date: None,
-            by: None,
-        }
+        Self { command, at, date: None, by: None }
     }
 
     /// Creates an entry that is proposed now. Records the wall-clock time too if cluster time is
     /// far ahead of it.
     pub fn proposed(command: Command, times: ClockReading, by: RequestedBy) -> Self {
         let is_ahead = times.log.0.saturating_sub(times.wall.0) > CLOCK_SKEW_MS_MAX;
-        Self {
-            command,
-            at: times.log,
-            date: is_ahead.then_some(times.wall),
-            by,
-        }
+        Self { command, at: times.log, date: is_ahead.then_some(times.wall), by }
     }
 }
 
@@ -306,9 +296,7 @@ pub enum Command {
         bridges: BTreeSet<Address>,
     },
     /// Assigns or clears the keepers that forward groups' writes to other regions.
-    Keep {
-        keepers: BTreeMap<GroupId, Option<Address>>,
-    },
+    Keep { keepers: BTreeMap<GroupId, Option<Address>> },
     /// Records the writes that only one instance had when it was made a replica.
     LoseWrites { group: GroupId, lost: LostWrites },
     /// Sets the cluster's nodes to the Raft membership. Its voters are the electorate.
@@ -387,10 +375,7 @@ pub enum Command {
     /// Starts, advances, pauses or ends planned work.
     Planned { change: PlannedWorkChange },
     /// Updates the observed topology of a Redis Cluster, or the work in progress on it.
-    RedisCluster {
-        name: RedisClusterName,
-        change: RedisClusterChange,
-    },
+    RedisCluster { name: RedisClusterName, change: RedisClusterChange },
     /// Records an operator's request about joined pools, or the keepers that run their relays.
     Joined(JoinedChange),
     /// Records the progress of the rollout of Redis settings.
@@ -512,11 +497,7 @@ pub struct SwitchProof {
 
 impl SwitchProof {
     pub fn of(info: &InstanceInfo) -> Self {
-        Self {
-            run_id: info.run_id.clone(),
-            lineage: info.lineage.clone(),
-            fork: Fork::of(info),
-        }
+        Self { run_id: info.run_id.clone(), lineage: info.lineage.clone(), fork: Fork::of(info) }
     }
 }
 

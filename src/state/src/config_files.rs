@@ -21,9 +21,7 @@ pub(super) fn record_rewrite(
         None => group.failed_rewrites.remove(process),
     };
     let members = &group.members;
-    group
-        .failed_rewrites
-        .retain(|process, _| members.values().any(|member| member.run_id.as_ref() == Some(process)));
+    group.failed_rewrites.retain(|process, _| members.values().any(|member| member.run_id.as_ref() == Some(process)));
     put(change, group);
     Ok(())
 }

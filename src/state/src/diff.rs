@@ -23,11 +23,7 @@ pub fn catch_up_events(before: &State, after: &State) -> Vec<Event> {
 pub(super) fn pool_events(before: &State, pool: &Pool) -> Vec<Event> {
     let (pool_before, name) = (before.pool(pool.name.as_str()), &pool.name);
     let (version, reads) = (pool.version, pool.readable.version);
-    let event = |revision: Revision, kind| Event {
-        revision: Some(revision),
-        group: None,
-        kind,
-    };
+    let event = |revision: Revision, kind| Event { revision: Some(revision), group: None, kind };
     let mut events = Vec::new();
     if pool_before.is_none_or(|before| before.version != version) {
         let pool = name.as_str().into();
@@ -43,19 +39,8 @@ pub(super) fn pool_events(before: &State, pool: &Pool) -> Vec<Event> {
 fn switch_between(before: &State, group: &Group) -> Option<Event> {
     let kind = match before.group_named(group.name.as_str()) {
         Some(old) if old.primary == group.primary => return None,
-        Some(old) => EventKind::Switch {
-            group: group.name.clone(),
-            from: old.primary,
-            to: group.primary,
-        },
-        None => EventKind::Monitor {
-            primary: primary_of(group),
-            quorum: group.config.quorum,
-        },
+        Some(old) => EventKind::Switch { group: group.name.clone(), from: old.primary, to: group.primary },
+        None => EventKind::Monitor { primary: primary_of(group), quorum: group.config.quorum },
     };
-    Some(Event {
-        revision: Some(group.primary_changed_at()),
-        group: Some(group.id),
-        kind,
-    })
+    Some(Event { revision: Some(group.primary_changed_at()), group: Some(group.id), kind })
 }

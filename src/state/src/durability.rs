@@ -37,20 +37,13 @@ pub(super) fn follow_setting(state: &State, before: Option<&Group>, group: &mut 
     let mut record = group.durability.as_deref().cloned().unwrap_or_default();
     // The former primary of a split leaves with its minimum, and rejoins.
     let may_rejoin = |address: &Address| state.joining_or_left_group(*address).is_some();
-    record
-        .configured
-        .retain(|address| group.members.contains_key(address) || may_rejoin(address));
+    record.configured.retain(|address| group.members.contains_key(address) || may_rejoin(address));
     if wanted == 0 {
-        record = Durability {
-            configured: record.configured,
-            ..Durability::default()
-        };
+        record = Durability { configured: record.configured, ..Durability::default() };
     } else {
         // The candidate of a failover gets a minimum before its promotion.
         let candidates = group.failover.iter().flat_map(Failover::fenced_candidates);
-        record
-            .configured
-            .extend(candidates.filter(|address| group.members.contains_key(address)));
+        record.configured.extend(candidates.filter(|address| group.members.contains_key(address)));
         record.configured.insert(group.primary);
         record.confirmers.remove(&group.primary);
         record.required = record.required.min(wanted);
@@ -100,11 +93,7 @@ pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>
         covered: known.covered,
         ..Durability::default()
     };
-    record.confirmers.extend(
-        confirmers
-            .filter(|address| *address != group.primary)
-            .map(|address| (address, None)),
-    );
+    record.confirmers.extend(confirmers.filter(|address| *address != group.primary).map(|address| (address, None)));
     group.durability = Some(Arc::new(record));
 }
 
@@ -112,9 +101,7 @@ pub(super) fn restart(group: &mut Group, also: impl IntoIterator<Item = Address>
 /// setting.
 pub(super) fn split(kept: &mut Group, half: &mut Group) {
     if let Some(record) = kept.durability.as_mut().map(Arc::make_mut) {
-        record
-            .confirmers
-            .retain(|address, _| !half.members.contains_key(address));
+        record.confirmers.retain(|address, _| !half.members.contains_key(address));
         let own = Arc::make_mut(half.durability.get_or_insert_default());
         own.configured.extend(&record.configured);
     }
@@ -134,26 +121,19 @@ pub(super) fn readdress(group: &mut Group, moved: impl Fn(Address) -> Option<Add
     for (address, process) in std::mem::take(&mut record.confirmers) {
         let entry = record.confirmers.entry(moved(address).unwrap_or(address));
         // If two entries merge with different run ids, forget the run id: one process cannot vouch for both.
-        entry
-            .and_modify(|known| _ = known.take_if(|known| Some(&*known) != process.as_ref()))
-            .or_insert(process);
+        entry.and_modify(|known| _ = known.take_if(|known| Some(&*known) != process.as_ref())).or_insert(process);
     }
 }
 
 /// Rejects the first of these groups whose `confirming-replicas` cannot keep its promises.
 pub(super) fn check<'a>(state: &State, groups: impl Iterator<Item = &'a Arc<Group>>) -> Result<(), Rejection> {
-    groups
-        .into_iter()
-        .try_for_each(|group| check_group(state, &group.name, group))
+    groups.into_iter().try_for_each(|group| check_group(state, &group.name, group))
 }
 
 /// After a change of settings, checks the groups that pending splits will create: a cutover must not be rejected once the old primary has
 /// stepped down.
 pub(super) fn check_pending_splits(state: &State, command: &Command) -> Result<(), Rejection> {
-    if !matches!(
-        command,
-        Command::ApplyFleet { .. } | Command::Set { .. } | Command::Configure { .. }
-    ) {
+    if !matches!(command, Command::ApplyFleet { .. } | Command::Set { .. } | Command::Configure { .. }) {
         return Ok(());
     }
     for (_, name, split) in state.splits().filter(|(_, _, split)| split.is_pending()) {
@@ -175,27 +155,20 @@ fn check_group(state: &State, name: &GroupName, group: &Group) -> Result<(), Rej
     if holds_minimum(group)
         && let Some(why) = conflict(state, group)
     {
-        return Err(Rejection::Conflict(
-            format!("group {name}: confirming-replicas {why}").into(),
-        ));
+        return Err(Rejection::Conflict(format!("group {name}: confirming-replicas {why}").into()));
     }
     Ok(())
 }
 
 /// Whether the leader manages the primary's `min-replicas-to-write`, or is about to reset it.
 fn holds_minimum(group: &Group) -> bool {
-    let is_configured = group
-        .durability
-        .as_ref()
-        .is_some_and(|record| record.configured.contains(&group.primary));
+    let is_configured = group.durability.as_ref().is_some_and(|record| record.configured.contains(&group.primary));
     group.manages_minimum() || is_configured && group.outage.is_none() && !group.unproven
 }
 
 fn conflict(state: &State, group: &Group) -> Option<String> {
     if group.config.mode == GroupMode::Observe {
-        return Some(format!(
-            "needs mode manage, because the leader must reconfigure the instances: {TURN_OFF_FIRST}"
-        ));
+        return Some(format!("needs mode manage, because the leader must reconfigure the instances: {TURN_OFF_FIRST}"));
     }
     if !group.config.rewrites_config && !group.is_supervised {
         return Some(format!(
@@ -212,12 +185,8 @@ fn conflict(state: &State, group: &Group) -> Option<String> {
         ));
     }
     let desired = state.desired_redis_settings(group);
-    let (name, (_, source)) = MANAGED_REDIS_SETTINGS
-        .iter()
-        .find_map(|name| desired.get_key_value(name))?;
-    Some(format!(
-        "manages {name} itself: remove it from the fleet file's [redis] ({source})"
-    ))
+    let (name, (_, source)) = MANAGED_REDIS_SETTINGS.iter().find_map(|name| desired.get_key_value(name))?;
+    Some(format!("manages {name} itself: remove it from the fleet file's [redis] ({source})"))
 }
 
 /// Rejects the removal of a group whose primary would keep a `min-replicas-to-write` that no node lowers any more.

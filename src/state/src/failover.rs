@@ -55,16 +55,8 @@ fn begin_outage(change: &mut ApplyContext<'_>, group: &mut Group, new: NewOutage
         return;
     }
     let NewOutage { votes, silent_ms } = new;
-    group.outage = Some(Outage {
-        since: change.now(),
-        votes,
-        silent_ms,
-    });
-    let kind = EventKind::Outage {
-        primary: primary_of(group),
-        votes,
-        quorum: group.config.quorum,
-    };
+    group.outage = Some(Outage { since: change.now(), votes, silent_ms });
+    let kind = EventKind::Outage { primary: primary_of(group), votes, quorum: group.config.quorum };
     change.emit(group.id, kind);
 }
 
@@ -171,11 +163,7 @@ pub(super) fn complete(
         && !splits::is_still_desired(change.state, &group, failover.candidate, twin)
     {
         // An operator has cancelled the split since the failover was opened.
-        return undo(
-            (group, failover),
-            change,
-            &FailoverAbortReason::Candidate("the group stays one".into()),
-        );
+        return undo((group, failover), change, &FailoverAbortReason::Candidate("the group stays one".into()));
     }
     change.emit(group.id, EventKind::Promoted(replica_of(&group, failover.candidate)));
     change.emit(group.id, EventKind::ReconfReplicas(primary_of(&group)));
@@ -205,11 +193,7 @@ pub(super) fn complete(
         splits::cut_over(change, &mut group, &failover, twin)?;
     }
     let step = |quarantined: bool| {
-        if quarantined {
-            ReconfStep::GivenUp
-        } else {
-            ReconfStep::Waiting
-        }
+        if quarantined { ReconfStep::GivenUp } else { ReconfStep::Waiting }
     };
     let steps = group
         .replicas()
@@ -249,10 +233,7 @@ fn leave_history(change: &ApplyContext<'_>, group: &mut Group, proof: &SwitchPro
     {
         switch.fork.clone_from(&proof.fork);
         // Omit the old run id after a coordinated failover: no writes were lost, even if that process restarts.
-        let former = group
-            .members
-            .get(&switch.from)
-            .filter(|_| kind != FailoverKind::Coordinated);
+        let former = group.members.get(&switch.from).filter(|_| kind != FailoverKind::Coordinated);
         switch.from_run_id = former.and_then(|member| member.run_id.clone());
         switch.to_run_id = (change.level() >= EVIDENCE_LEVEL).then(|| proof.run_id.clone());
         let lineage = proof.lineage.as_ref().filter(|_| change.level() >= PROMOTED_IDS_LEVEL);
@@ -305,14 +286,7 @@ pub(super) fn switch(
         group.keeper = None;
     }
     planned::primary_moved(change, group.id, from, to, automatic);
-    change.emit(
-        group.id,
-        EventKind::Switch {
-            group: group.name.clone(),
-            from,
-            to,
-        },
-    );
+    change.emit(group.id, EventKind::Switch { group: group.name.clone(), from, to });
     let twin = group.failover.as_ref().and_then(|open| open.twin.as_ref());
     let leaves = |split: &Split| twin.is_some_and(|twin| split.instances.contains(&twin.address));
     // Announce neither the instances that leave with a split nor the former primary, which then serves neither half.
@@ -464,11 +438,7 @@ pub(super) fn adopt(
 
 pub(super) fn repaired(group: &Group, change: &mut ApplyContext<'_>, member: Address, was_primary: bool) {
     let replica = replica_of(group, member);
-    let kind = if was_primary {
-        EventKind::ConvertToReplica(replica)
-    } else {
-        EventKind::FixReplica(replica)
-    };
+    let kind = if was_primary { EventKind::ConvertToReplica(replica) } else { EventKind::FixReplica(replica) };
     change.emit(group.id, kind);
     change.mark_changed();
 }

@@ -230,11 +230,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Resu
         groups::remove(change, name)?;
     }
     for (name, new) in wanted_members {
-        let group = change
-            .state
-            .group_named(name.as_str())
-            .cloned()
-            .ok_or(Rejection::Moved)?;
+        let group = change.state.group_named(name.as_str()).cloned().ok_or(Rejection::Moved)?;
         members::want(change, &group, new)?;
     }
     for (name, wanted) in clusters {
@@ -249,25 +245,15 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Resu
     for (name, applied) in applied {
         let id = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?.id;
         hosts::name_given(change, id, &applied.hosts);
-        let applied = AppliedGroup {
-            observed: applied.observed && change.level() >= OBSERVED_LEVEL,
-            ..applied.clone()
-        };
+        let applied =
+            AppliedGroup { observed: applied.observed && change.level() >= OBSERVED_LEVEL, ..applied.clone() };
         change.put_applied(id, applied);
     }
     if let Some(file) = file {
-        if change
-            .state
-            .defaults()
-            .is_none_or(|defaults| *defaults != file.defaults)
-        {
+        if change.state.defaults().is_none_or(|defaults| *defaults != file.defaults) {
             change.heirs = AffectedGroups::All;
         }
-        let file = AppliedFile {
-            at: Some(change.now()),
-            by: change.author(),
-            ..file.clone()
-        };
+        let file = AppliedFile { at: Some(change.now()), by: change.author(), ..file.clone() };
         let before = change.state.header_mut().fleet.replace(Arc::new(file));
         change.mark_changed();
         reads::refresh_regions(change, before.as_deref());

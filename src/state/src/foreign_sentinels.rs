@@ -42,33 +42,17 @@ pub fn parse_hello(state: &State, text: &[u8]) -> Option<SentinelHello> {
         return None;
     }
     let fields: Vec<&str> = std::str::from_utf8(text).ok()?.split(',').collect();
-    let [
-        ip,
-        port,
-        id,
-        current_epoch,
-        name,
-        primary_ip,
-        primary_port,
-        config_epoch,
-    ] = fields.as_slice()
-    else {
+    let [ip, port, id, current_epoch, name, primary_ip, primary_port, config_epoch] = fields.as_slice() else {
         return None;
     };
     let id_is_good = (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let epochs_are_good = [current_epoch, config_epoch]
-        .iter()
-        .all(|epoch| epoch.parse::<u64>().is_ok());
+    let epochs_are_good = [current_epoch, config_epoch].iter().all(|epoch| epoch.parse::<u64>().is_ok());
     if !id_is_good || !epochs_are_good || state.nodes().values().any(|node| node.my_id.0.as_ref() == *id) {
         return None;
     }
     let primary = Address::parse(primary_ip, primary_port).ok()?;
     let group = state.group_named(name).or_else(|| state.group_at(primary))?;
-    Some(SentinelHello {
-        group: group.id,
-        id: (*id).to_owned(),
-        address: Address::parse(ip, port).ok()?,
-    })
+    Some(SentinelHello { group: group.id, id: (*id).to_owned(), address: Address::parse(ip, port).ok()? })
 }
 
 /// The foreign Sentinels that this node has observed monitoring our groups.
@@ -122,21 +106,13 @@ impl ForeignSentinels {
             return Vec::new();
         };
         let since = forgotten_before(runtime_settings, now);
-        known
-            .values()
-            .filter(|one| one.heard_at >= since)
-            .map(|one| one.address)
-            .collect()
+        known.values().filter(|one| one.heard_at >= since).map(|one| one.address).collect()
     }
 }
 
 fn forgotten_before(runtime_settings: &RuntimeSettings, now: Instant) -> Instant {
-    let hellos_ms = runtime_settings
-        .period_ms(DebugPeriod::Publish)
-        .saturating_mul(HELLOS_MISSED_MAX);
-    let looks_ms = runtime_settings
-        .period_ms(DebugPeriod::Info)
-        .saturating_mul(POLLS_MISSED_MAX);
+    let hellos_ms = runtime_settings.period_ms(DebugPeriod::Publish).saturating_mul(HELLOS_MISSED_MAX);
+    let looks_ms = runtime_settings.period_ms(DebugPeriod::Info).saturating_mul(POLLS_MISSED_MAX);
     let patience_ms = hellos_ms.max(looks_ms);
     now.minus(patience_ms)
 }
@@ -170,14 +146,8 @@ mod tests {
     #[test]
     fn a_hello_is_heard_when_it_is_whole_and_about_a_group_or_a_primary_of_ours() {
         let state = state();
-        assert!(
-            hello(&state, "10.0.9.9,26379,abc,0,g,10.0.0.7,6379,0").is_some(),
-            "name"
-        );
-        assert!(
-            hello(&state, "10.0.9.9,26379,abc,0,x,10.0.0.1,6379,0").is_some(),
-            "address"
-        );
+        assert!(hello(&state, "10.0.9.9,26379,abc,0,g,10.0.0.7,6379,0").is_some(), "name");
+        assert!(hello(&state, "10.0.9.9,26379,abc,0,x,10.0.0.1,6379,0").is_some(), "address");
         for other in [
             "",
             "10.0.9.9,26379,abc,0,x,10.0.0.7,6379,0",
@@ -200,27 +170,18 @@ mod tests {
         let said = hello(&state, "10.0.9.9,26379,abcdef0123,0,g,10.0.0.1,6379,0").unwrap();
         let found = |id: &str| SentinelHello {
             id: id.to_owned(),
-            address: Address {
-                port: 0,
-                ..said.address
-            },
+            address: Address { port: 0, ..said.address },
             ..said.clone()
         };
         let shown =
             |foreigners: &ForeignSentinels, now| foreigners.addresses(said.group, &runtime_settings, Instant(now));
         assert!(foreigners.record(found("abcdef01"), &state, &runtime_settings, Instant(1)));
         assert_eq!(shown(&foreigners, 1), [found("").address]);
-        assert!(
-            !foreigners.record(said.clone(), &state, &runtime_settings, Instant(2)),
-            "the same"
-        );
+        assert!(!foreigners.record(said.clone(), &state, &runtime_settings, Instant(2)), "the same");
         assert_eq!(shown(&foreigners, 2), [said.address]);
         assert!(!foreigners.record(found("abcdef01"), &state, &runtime_settings, Instant(60_000)));
         assert_eq!(shown(&foreigners, 100_000), [said.address], "it was seen since");
-        assert!(
-            foreigners.record(found("abcdef99"), &state, &runtime_settings, Instant(100_000)),
-            "another one"
-        );
+        assert!(foreigners.record(found("abcdef99"), &state, &runtime_settings, Instant(100_000)), "another one");
     }
 
     #[test]
@@ -230,26 +191,14 @@ mod tests {
         let text = |id: usize| format!("10.0.9.9,{},id{id:02},0,g,10.0.0.1,6379,0", id + 1);
         for id in 0..FOREIGN_MAX {
             let hello = hello(&state, &text(id)).unwrap();
-            assert!(
-                foreigners.record(hello.clone(), &state, &runtime_settings, Instant(1_000)),
-                "new"
-            );
-            assert!(
-                !foreigners.record(hello, &state, &runtime_settings, Instant(1_000)),
-                "known"
-            );
+            assert!(foreigners.record(hello.clone(), &state, &runtime_settings, Instant(1_000)), "new");
+            assert!(!foreigners.record(hello, &state, &runtime_settings, Instant(1_000)), "known");
         }
         let one_more = hello(&state, &text(99)).unwrap();
         assert!(!foreigners.record(one_more.clone(), &state, &runtime_settings, Instant(1_000)));
         let group = one_more.group;
-        assert_eq!(
-            foreigners.addresses(group, &runtime_settings, Instant(61_000)).len(),
-            FOREIGN_MAX
-        );
+        assert_eq!(foreigners.addresses(group, &runtime_settings, Instant(61_000)).len(), FOREIGN_MAX);
         assert_eq!(foreigners.addresses(group, &runtime_settings, Instant(61_001)).len(), 0);
-        assert!(
-            foreigners.record(one_more, &state, &runtime_settings, Instant(61_001)),
-            "there is room"
-        );
+        assert!(foreigners.record(one_more, &state, &runtime_settings, Instant(61_001)), "there is room");
     }
 }

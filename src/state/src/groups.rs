@@ -62,11 +62,7 @@ pub(super) fn create_from_instances(
         return Err(Rejection::Moved);
     }
     let member = |(address, run_id): &(Address, Option<RunId>)| {
-        let member = Member {
-            joining: run_id.is_some(),
-            run_id: run_id.clone(),
-            ..Member::default()
-        };
+        let member = Member { joining: run_id.is_some(), run_id: run_id.clone(), ..Member::default() };
         (*address, member)
     };
     let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect();
@@ -76,11 +72,7 @@ pub(super) fn create_from_instances(
     if let Some(known) = known {
         return form_anew(change, &known, wanted, members);
     }
-    let monitored = OriginalMonitorArgs {
-        address: wanted.primary,
-        host: None,
-        quorum: wanted.quorum,
-    };
+    let monitored = OriginalMonitorArgs { address: wanted.primary, host: None, quorum: wanted.quorum };
     let id = create(change, name, &monitored, &wanted.own, members)?;
     let applied = AppliedGroup {
         instances: wanted.instances.iter().map(|(address, _)| *address).collect(),
@@ -103,11 +95,7 @@ fn form_anew(
         if let Some(other) = change.state.group_at(*address).filter(|other| other.id != id) {
             return Err(Rejection::AddressTaken(other.name.clone()));
         }
-        if let Some(other) = change
-            .state
-            .joining_or_left_group(*address)
-            .filter(|other| *other != id)
-        {
+        if let Some(other) = change.state.joining_or_left_group(*address).filter(|other| *other != id) {
             let name = change.state.group(other).map(|group| group.name.clone());
             return Err(name.map_or(Rejection::Moved, Rejection::Outsider));
         }
@@ -128,11 +116,7 @@ fn form_anew(
         change.emit(id, EventKind::Replica(replica_of(&group, *address)));
     }
     change.put(group);
-    let mut applied = change
-        .state
-        .applied(id)
-        .map(|applied| applied.as_ref().clone())
-        .unwrap_or_default();
+    let mut applied = change.state.applied(id).map(|applied| applied.as_ref().clone()).unwrap_or_default();
     applied.hosts.clear();
     applied.instances = wanted.instances.iter().map(|(address, _)| *address).collect();
     change.put_applied(id, applied);
@@ -153,22 +137,14 @@ pub(super) fn create(
     if change.state.redis_cluster(name.as_str()).is_some() {
         return Err(Rejection::DuplicateName);
     }
-    if let Some(node) = members
-        .keys()
-        .find(|address| change.state.redis_cluster_at(**address).is_some())
-    {
+    if let Some(node) = members.keys().find(|address| change.state.redis_cluster_at(**address).is_some()) {
         return Err(Rejection::ClusterNode(*node));
     }
-    let outside = members
-        .keys()
-        .find_map(|address| change.state.joining_or_left_group(*address));
+    let outside = members.keys().find_map(|address| change.state.joining_or_left_group(*address));
     if let Some(other) = outside.and_then(|id| change.state.group(id)) {
         return Err(Rejection::Outsider(other.name.clone()));
     }
-    let mut config = GroupConfig {
-        quorum,
-        ..GroupConfig::default()
-    };
+    let mut config = GroupConfig { quorum, ..GroupConfig::default() };
     for setting in &own.settings {
         settings::apply(&mut config, setting).ok_or(Rejection::Invalid)?;
     }
@@ -213,13 +189,7 @@ pub(super) fn create(
         version: change.revision,
         created: change.revision,
     };
-    change.emit(
-        group.id,
-        EventKind::Monitor {
-            primary: primary_of(&group),
-            quorum,
-        },
-    );
+    change.emit(group.id, EventKind::Monitor { primary: primary_of(&group), quorum });
     let id = group.id;
     for (address, _) in group.replicas() {
         change.emit(id, EventKind::Replica(replica_of(&group, *address)));
@@ -263,11 +233,7 @@ pub(super) fn configure(
 }
 
 pub(super) fn remove(change: &mut ApplyContext<'_>, name: &GroupName) -> Result<(), Rejection> {
-    let id = change
-        .state
-        .group_named(name.as_str())
-        .ok_or(Rejection::NoSuchGroup)?
-        .id;
+    let id = change.state.group_named(name.as_str()).ok_or(Rejection::NoSuchGroup)?.id;
     if let Some(pool) = change.state.pools_of(name).first() {
         return Err(Rejection::InPool(pool.clone()));
     }
@@ -332,9 +298,7 @@ fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
     let value = settings::apply(&mut group.config, setting)?;
     let name = settings::row(setting).name;
     if matches!(setting, Setting::Inherit(_)) {
-        let known = settings::TABLE
-            .iter()
-            .filter(|row| row.level <= level.max(INHERITANCE_LEVEL));
+        let known = settings::TABLE.iter().filter(|row| row.level <= level.max(INHERITANCE_LEVEL));
         let all = || known.map(|row| row.name.into()).collect();
         group.own.names.get_or_insert_with(all).remove(name);
     } else if let Some(names) = &mut group.own.names {
@@ -367,9 +331,7 @@ pub(super) fn reset(change: &mut ApplyContext<'_>, resets: &[ResetGroup]) -> Res
     }
     for (mut group, reset) in groups {
         let primary = group.primary;
-        group
-            .members
-            .retain(|address, _| *address == primary || !reset.forget.contains(address));
+        group.members.retain(|address, _| *address == primary || !reset.forget.contains(address));
         let members = &group.members;
         group.hosts.retain(|address, _| members.contains_key(address));
         group.other_addresses.clear();
@@ -387,10 +349,7 @@ pub(super) fn reset(change: &mut ApplyContext<'_>, resets: &[ResetGroup]) -> Res
 pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &BTreeMap<Address, ReplicatedMember>) {
     let before = group.members.clone();
     for (address, info) in members {
-        let elsewhere = change
-            .state
-            .group_at(*address)
-            .is_some_and(|other| other.id != group.id);
+        let elsewhere = change.state.group_at(*address).is_some_and(|other| other.id != group.id);
         let is_counted = group.other_addresses.contains_key(address);
         if elsewhere || is_counted || change.state.joining_or_left_group(*address).is_some() {
             continue;

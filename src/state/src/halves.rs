@@ -121,10 +121,7 @@ pub(super) fn take_back(
     address: Address,
     member: &Member,
 ) -> Result<(), Rejection> {
-    let outside = change
-        .state
-        .joining_or_left_group(address)
-        .and_then(|id| Some((id, change.state.membership(id)?)));
+    let outside = change.state.joining_or_left_group(address).and_then(|id| Some((id, change.state.membership(id)?)));
     let is_former = change.state.former_primary(group) == Some(address);
     let (Some((whole, membership)), Some(run_id), true) = (outside, &member.run_id, is_former) else {
         return Err(Rejection::Moved);
@@ -139,11 +136,7 @@ pub(super) fn take_back(
     forget(change, &group);
     let opening = failover::FailoverOpening {
         // The operator accepts the data as of the cutover, so later confirmed writes need no proof.
-        check: if group.manages_minimum() {
-            DurabilityCheck::Waived
-        } else {
-            DurabilityCheck::default()
-        },
+        check: if group.manages_minimum() { DurabilityCheck::Waived } else { DurabilityCheck::default() },
         kind: FailoverKind::Operator,
         gap_ms: None,
         outage: failover::NewOutage::default(),

@@ -64,11 +64,7 @@ impl History {
                 (Some((change, _)), Some((switch, _))) => change > switch,
                 (change, _) => change.is_some(),
             };
-            let latest = if change_is_later {
-                changes.next()
-            } else {
-                switches.next()
-            };
+            let latest = if change_is_later { changes.next() } else { switches.next() };
             latest.map(|(revision, record)| (*revision, record))
         })
     }
@@ -224,18 +220,13 @@ impl History {
     /// their neighbours. Most clocks are right most of the time, so as few records as possible are
     /// flagged.
     pub fn misdated(&self, wall: Timestamp) -> BTreeSet<Revision> {
-        let mut records: Vec<(Revision, Timestamp)> = self
-            .before(Revision::MAX)
-            .map(|(revision, record)| (revision, record.dated()))
-            .collect();
+        let mut records: Vec<(Revision, Timestamp)> =
+            self.before(Revision::MAX).map(|(revision, record)| (revision, record.dated())).collect();
         records.reverse();
         let end = Timestamp(wall.0.saturating_add(CLOCK_SKEW_MS_MAX));
         let (possible, later): (Vec<_>, Vec<_>) = records.into_iter().partition(|(_, date)| *date <= end);
         let misfits = misfits(&possible);
-        misfits
-            .into_iter()
-            .chain(later.into_iter().map(|(revision, _)| revision))
-            .collect()
+        misfits.into_iter().chain(later.into_iter().map(|(revision, _)| revision)).collect()
     }
 }
 
@@ -294,11 +285,7 @@ mod tests {
 
     #[test]
     fn clocks_may_differ_a_little() {
-        let records = [
-            (1, Timestamp(HOUR_MS)),
-            (2, Timestamp(HOUR_MS - 5_000)),
-            (3, Timestamp(HOUR_MS + 1)),
-        ];
+        let records = [(1, Timestamp(HOUR_MS)), (2, Timestamp(HOUR_MS - 5_000)), (3, Timestamp(HOUR_MS + 1))];
         assert_eq!(super::misfits(&records), [0; 0]);
     }
 }

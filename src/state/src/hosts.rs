@@ -14,10 +14,7 @@ use crate::{Rejection, State};
 pub(super) fn name(mut group: Group, change: &mut ApplyContext<'_>, hosts: &BTreeMap<Address, HostName>) {
     let before = group.clone();
     for (address, host) in hosts {
-        let elsewhere = change
-            .state
-            .group_at(*address)
-            .is_some_and(|other| other.id != group.id);
+        let elsewhere = change.state.group_at(*address).is_some_and(|other| other.id != group.id);
         let is_outside = change.state.joining_or_left_group(*address).is_some();
         let is_counted = group.other_addresses.contains_key(address);
         if elsewhere || is_outside || is_counted || group.member_named(host, address.port).is_some() {
@@ -40,20 +37,14 @@ pub(super) fn name_given(change: &mut ApplyContext<'_>, id: GroupId, hosts: &BTr
         return;
     };
     let mut group = before.as_ref().clone();
-    hosts
-        .iter()
-        .for_each(|(address, host)| name_member(&mut group, *address, host));
+    hosts.iter().for_each(|(address, host)| name_member(&mut group, *address, host));
     if group != *before {
         change.put(group);
     }
     if let Some(before) = change.state.membership(id).cloned() {
         let mut membership = before.as_ref().clone();
-        let joining = hosts
-            .iter()
-            .filter(|(address, _)| before.joining.contains_key(*address));
-        membership
-            .hosts
-            .extend(joining.map(|(address, host)| (*address, host.clone())));
+        let joining = hosts.iter().filter(|(address, _)| before.joining.contains_key(*address));
+        membership.hosts.extend(joining.map(|(address, host)| (*address, host.clone())));
         if membership != *before {
             change.put_membership(id, membership);
         }

@@ -66,10 +66,7 @@ impl State {
     pub fn inherited(&self, group: &Group) -> GroupConfig {
         let levels = self.level_settings(&group.name);
         let initial = self.header().initial_defaults.below(&group.own, &levels);
-        settings::inherited(
-            &group.config,
-            std::iter::once(initial.settings.as_slice()).chain(levels),
-        )
+        settings::inherited(&group.config, std::iter::once(initial.settings.as_slice()).chain(levels))
     }
 
     /// Returns the origin of a group's effective value for a setting.
@@ -82,11 +79,7 @@ impl State {
 
     /// Returns where a setting's value would come from if the group did not override it.
     pub fn inherited_source(&self, group: &Group, row: &SettingSpec) -> SettingSource {
-        let has = |own: &SettingOverrides| {
-            own.settings
-                .iter()
-                .any(|setting| settings::belongs_to_row(row, setting))
-        };
+        let has = |own: &SettingOverrides| own.settings.iter().any(|setting| settings::belongs_to_row(row, setting));
         if let Some((source, _)) = self.levels(&group.name).filter(|(_, own)| has(own)).last() {
             return source;
         }
@@ -104,9 +97,7 @@ impl State {
         let mut wanted = BTreeMap::new();
         let inherited = self.levels(&group.name).map(|(source, own)| (source, &own.redis));
         for (source, redis) in inherited.chain([(SettingSource::Own, &group.own.redis)]) {
-            let values = redis
-                .iter()
-                .map(|(name, value)| (name.as_str(), (value.as_str(), source.clone())));
+            let values = redis.iter().map(|(name, value)| (name.as_str(), (value.as_str(), source.clone())));
             wanted.extend(values);
         }
         wanted

@@ -69,9 +69,8 @@ impl State {
         }
         let rank = |one: &RedisCluster| Some((ClusterClaim::of(one, address, id)?, one.changed, one.name.clone()));
         let others = self.redis_clusters().filter(|other| other.name != cluster.name);
-        let (strongest, other) = others
-            .filter_map(|other| Some((rank(other)?, other)))
-            .max_by(|one, other| one.0.cmp(&other.0))?;
+        let (strongest, other) =
+            others.filter_map(|other| Some((rank(other)?, other))).max_by(|one, other| one.0.cmp(&other.0))?;
         let claim = strongest.0;
         (claim == ClusterClaim::Node || Some(strongest) > rank(cluster))
             .then_some(InstanceOwner::RedisCluster(&other.name, claim))

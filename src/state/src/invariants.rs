@@ -11,33 +11,18 @@ use crate::{DirtyRecords, State};
 /// Checks the records that an entry changed; the error names the broken rule.
 pub fn check(state: &State, touched: &DirtyRecords) -> Result<(), String> {
     // Destructure exhaustively, so that a new kind of record does not compile until its invariants are checked.
-    let DirtyRecords {
-        groups,
-        users,
-        pools,
-        applied,
-        drains,
-        memberships,
-        redis_clusters,
-        history,
-        rollout,
-    } = touched;
+    let DirtyRecords { groups, users, pools, applied, drains, memberships, redis_clusters, history, rollout } = touched;
     super::joined::check(state)?;
     let mut changed = groups.iter().filter_map(|id| state.group(*id));
     changed.try_for_each(|group| check_group(state, group))?;
-    let mut users = users
-        .iter()
-        .filter_map(|name| Some((name, state.users().record(name)?)));
+    let mut users = users.iter().filter_map(|name| Some((name, state.users().record(name)?)));
     users.try_for_each(|(name, user)| {
         if user.created > state.revision() {
             return Err(format!("user {name}: it was made after the last revision"));
         }
         Ok(())
     })?;
-    if applied
-        .iter()
-        .any(|id| state.applied(*id).is_some() && state.group(*id).is_none())
-    {
+    if applied.iter().any(|id| state.applied(*id).is_some() && state.group(*id).is_none()) {
         return Err("what apply set has outlived its group".to_owned());
     }
     let mut changed = drains.iter().filter_map(|host| state.drain(*host));
@@ -45,9 +30,7 @@ pub fn check(state: &State, touched: &DirtyRecords) -> Result<(), String> {
         return Err("a drain was changed after the last revision".to_owned());
     }
     memberships.iter().try_for_each(|id| check_membership(state, *id))?;
-    let mut changed = redis_clusters
-        .iter()
-        .filter_map(|name| state.redis_cluster(name.as_str()));
+    let mut changed = redis_clusters.iter().filter_map(|name| state.redis_cluster(name.as_str()));
     if changed.any(|cluster| cluster.version > state.revision() || cluster.changed > cluster.version) {
         return Err("the versions of a Redis Cluster are out of order".to_owned());
     }
@@ -80,18 +63,10 @@ fn check_membership(state: &State, id: GroupId) -> Result<(), String> {
     if !outside.all(|address| state.joining_or_left_group(*address) == Some(id)) {
         return broken("an instance joins or has left two groups");
     }
-    if membership
-        .joining
-        .keys()
-        .any(|address| membership.left.contains_key(address))
-    {
+    if membership.joining.keys().any(|address| membership.left.contains_key(address)) {
         return broken("an instance joins and has left");
     }
-    if !membership
-        .leaving
-        .iter()
-        .all(|address| group.members.contains_key(address))
-    {
+    if !membership.leaving.iter().all(|address| group.members.contains_key(address)) {
         return broken("an instance leaves that is no member");
     }
     if membership.version > state.revision() {
@@ -131,10 +106,7 @@ fn check_versions(state: &State, group: &Group) -> Result<(), String> {
     let moved = moved.map_or(0, |switch| switch.revision);
     let is_old = |name: &&PoolName| state.pool(name.as_str()).is_none_or(|pool| pool.version < moved);
     match state.pools_of(&group.name).iter().find(is_old) {
-        Some(pool) => Err(format!(
-            "pool {pool}: the primary of {} moved without a new version",
-            group.name
-        )),
+        Some(pool) => Err(format!("pool {pool}: the primary of {} moved without a new version", group.name)),
         None => Ok(()),
     }
 }
@@ -148,18 +120,11 @@ fn check_group(state: &State, group: &Group) -> Result<(), String> {
     if !group.addresses().all(|address| own(*address)) {
         return broken("a member belongs to another group");
     }
-    if group
-        .addresses()
-        .any(|address| state.joining_or_left_group(*address).is_some())
-    {
+    if group.addresses().any(|address| state.joining_or_left_group(*address).is_some()) {
         return broken("a member joins or has left by plan");
     }
     let is_member = |address: &Address| group.members.contains_key(address);
-    if group
-        .other_addresses
-        .iter()
-        .any(|(other, its)| is_member(other) || !is_member(its))
-    {
+    if group.other_addresses.iter().any(|(other, its)| is_member(other) || !is_member(its)) {
         return broken("a further address is that of another member, or of none");
     }
     if !group.hosts.keys().all(|address| group.members.contains_key(address)) {
@@ -179,10 +144,7 @@ fn check_group(state: &State, group: &Group) -> Result<(), String> {
         return broken("the version is ahead of the revision");
     }
     check_versions(state, group)?;
-    let chain = group
-        .switches
-        .windows(2)
-        .all(|pair| pair[0].to == pair[1].from && pair[0].epoch < pair[1].epoch);
+    let chain = group.switches.windows(2).all(|pair| pair[0].to == pair[1].from && pair[0].epoch < pair[1].epoch);
     let current = group.switches.last().is_none_or(|switch| switch.to == group.primary);
     if !chain || !current {
         return broken("the switches are not one chain that ends at the primary");
@@ -192,15 +154,10 @@ fn check_group(state: &State, group: &Group) -> Result<(), String> {
         return broken("the open failover is not of the last epoch");
     }
     let (expected, rule) = match failover.stage {
-        FailoverStage::Promote | FailoverStage::Undo { .. } => (
-            failover.old_primary,
-            "the address changed before the promotion was complete",
-        ),
+        FailoverStage::Promote | FailoverStage::Undo { .. } => {
+            (failover.old_primary, "the address changed before the promotion was complete")
+        }
         FailoverStage::Reconfigure { .. } => (failover.candidate, "the address is not the promoted candidate's"),
     };
-    if group.primary == expected {
-        Ok(())
-    } else {
-        broken(rule)
-    }
+    if group.primary == expected { Ok(()) } else { broken(rule) }
 }

@@ -92,21 +92,15 @@ impl State {
         let [Some(one), Some(other)] = joined.pools.each_ref().map(|pool| self.pool(pool.as_str())) else {
             return Vec::new();
         };
-        let others = other
-            .config
-            .servers
-            .iter()
-            .map(|server| (&server.name, &server.group))
-            .collect::<BTreeMap<_, _>>();
+        let others =
+            other.config.servers.iter().map(|server| (&server.name, &server.group)).collect::<BTreeMap<_, _>>();
         let mut seen = BTreeSet::new();
         let servers = one.config.servers.iter().filter(|server| seen.insert(&server.group));
         let pair = |server: &PoolServer| {
             let other = self.group_named(others.get(&server.name)?.as_str())?;
             Some([self.group_named(server.group.as_str())?, other])
         };
-        servers
-            .filter_map(|server| Some((&server.name, pair(server)?)))
-            .collect()
+        servers.filter_map(|server| Some((&server.name, pair(server)?))).collect()
     }
 }
 

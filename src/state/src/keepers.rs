@@ -152,9 +152,7 @@ impl KeeperAssignment {
                 is_joined: is_joined(group),
                 peer: peers.get(&group.id).copied().cloned(),
                 has_managed_events: is_joined(group)
-                    && state
-                        .desired_redis_settings(group)
-                        .contains_key("notify-keyspace-events"),
+                    && state.desired_redis_settings(group).contains_key("notify-keyspace-events"),
                 checked_until: checked_until(group),
             };
             (group.name.clone(), kept)
@@ -325,14 +323,10 @@ impl KeeperRegistry {
             let mut report = report.clone();
             report.time = report.time.map(|time| Timestamp(time.0.saturating_add(now.since(*at))));
             report.left_out.extend(self.counted.iter().cloned());
-            KeeperRow {
-                report,
-                silent_ms: Some(now.since(*at)).filter(|ms| *ms >= REPORT_TIMEOUT_MS),
-            }
+            KeeperRow { report, silent_ms: Some(now.since(*at)).filter(|ms| *ms >= REPORT_TIMEOUT_MS) }
         };
         let rows = self.reports.values().map(row);
-        rows.filter(|row| row.silent_ms.is_none_or(|ms| ms < FORGET_AFTER_MS))
-            .collect()
+        rows.filter(|row| row.silent_ms.is_none_or(|ms| ms < FORGET_AFTER_MS)).collect()
     }
 
     /// Returns the last reports of the keepers that have reported within the timeout.
@@ -369,9 +363,7 @@ impl KeeperRegistry {
                 _ if !may_have_keeper(group, regions) || self.counted.contains(&group.name) => None,
                 Some(present) if fit.contains(&present) => Some(present),
                 // Rank by keeper and group name, to spread the groups over all eligible keepers.
-                _ => fit
-                    .into_iter()
-                    .min_by_key(|keeper| KeeperAssignment::rank(*keeper, &group.name)),
+                _ => fit.into_iter().min_by_key(|keeper| KeeperAssignment::rank(*keeper, &group.name)),
             };
             if wanted != group.keeper {
                 changes.insert(group.id, wanted);
@@ -428,10 +420,7 @@ impl KeeperRegistry {
             .filter_map(|(keeper, name, lost)| {
                 let group = state.group_named(name.as_str())?;
                 let switch = uncounted(group).filter(|switch| switch.revision == lost.switch)?;
-                let kept = KeeperLostWritesFile {
-                    keeper,
-                    file: lost.file.as_str().into(),
-                };
+                let kept = KeeperLostWritesFile { keeper, file: lost.file.as_str().into() };
                 let lost = LostWrites {
                     instance: switch.from,
                     at: Timestamp(0),

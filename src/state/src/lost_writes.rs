@@ -20,10 +20,7 @@ pub(super) fn lose(change: &mut ApplyContext<'_>, id: GroupId, lost: &LostWrites
         ..lost.clone()
     }));
     if lost.loss.is_possible() {
-        let kind = EventKind::LostWrites {
-            instance: replica_of(&group, lost.instance),
-            loss: lost.loss.clone(),
-        };
+        let kind = EventKind::LostWrites { instance: replica_of(&group, lost.instance), loss: lost.loss.clone() };
         change.emit(id, kind);
     }
     change.put(group);

@@ -143,9 +143,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
             planned_on(on)?;
             membership.held = Some(why.clone());
             let joining = membership.joining.iter_mut();
-            joining
-                .filter(|(address, _)| copying.contains(address))
-                .for_each(|(_, joining)| joining.copies = true);
+            joining.filter(|(address, _)| copying.contains(address)).for_each(|(_, joining)| joining.copies = true);
         }
         MembersChange::TakeBack { address, member } => return halves::take_back(change, &group, *address, member),
         MembersChange::Resume => {
@@ -157,18 +155,11 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
             }
         }
         MembersChange::Cancel => {
-            if group
-                .failover
-                .as_ref()
-                .is_some_and(|open| open.twin.is_some() && open.is_undecided())
-            {
+            if group.failover.as_ref().is_some_and(|open| open.twin.is_some() && open.is_undecided()) {
                 return Err(Rejection::InProgress);
             }
             let parted = splits::cancel(change, &group);
-            membership.leaving = parted
-                .into_iter()
-                .filter(|address| group.members.contains_key(address))
-                .collect();
+            membership.leaving = parted.into_iter().filter(|address| group.members.contains_key(address)).collect();
             membership.held = None;
             let dropped = std::mem::take(&mut membership.joining);
             drop_joining(change, &mut membership, dropped);
@@ -214,10 +205,7 @@ pub(super) fn want(change: &mut ApplyContext<'_>, group: &Group, new: &DesiredMe
                 false => Rejection::AddressTaken(other.name.clone()),
             });
         }
-        let other = change
-            .state
-            .joining_or_left_group(*address)
-            .filter(|other| *other != id);
+        let other = change.state.joining_or_left_group(*address).filter(|other| *other != id);
         if let Some(other) = other {
             let mut former = of(change, other);
             if former.left.remove(address).is_none() {
@@ -245,12 +233,7 @@ pub(super) fn want(change: &mut ApplyContext<'_>, group: &Group, new: &DesiredMe
 /// not discovered as a replica.
 fn drop_joining(change: &ApplyContext<'_>, membership: &mut Membership, dropped: BTreeMap<Address, JoiningInstance>) {
     for (address, joining) in dropped {
-        let former = FormerMember {
-            run_id: Some(joining.run_id),
-            lineage: None,
-            was_member: false,
-            at: change.now(),
-        };
+        let former = FormerMember { run_id: Some(joining.run_id), lineage: None, was_member: false, at: change.now() };
         membership.left.insert(address, former);
     }
 }
@@ -286,10 +269,5 @@ fn leave(
         abort.replicas.remove(&address);
     }
     change.put(group);
-    Ok(FormerMember {
-        run_id: member.run_id,
-        lineage: member.lineage,
-        was_member: true,
-        at: change.now(),
-    })
+    Ok(FormerMember { run_id: member.run_id, lineage: member.lineage, was_member: true, at: change.now() })
 }

@@ -29,10 +29,7 @@ pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
 
 /// Decodes one value, and rejects trailing data. The error is a human-readable message.
 pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let mut decoder = Decoder {
-        rest: bytes,
-        depth_left: DEPTH_MAX,
-    };
+    let mut decoder = Decoder { rest: bytes, depth_left: DEPTH_MAX };
     let value = T::deserialize(&mut decoder).map_err(|error| error.to_string())?;
     match decoder.rest {
         [] => Ok(value),
@@ -198,8 +195,7 @@ impl<'de> Elements<'_, 'de> {
     }
 
     fn variant_content(&mut self) -> Result<&mut Decoder<'de>, Error> {
-        self.next()
-            .ok_or_else(|| de::Error::custom("a variant lacks its content"))
+        self.next().ok_or_else(|| de::Error::custom("a variant lacks its content"))
     }
 }
 
@@ -273,10 +269,7 @@ mod tests {
         Unit,
         Newtype(Option<Box<Shape>>),
         Tuple(i8, String),
-        Struct {
-            addresses: Vec<IpAddr>,
-            by_id: BTreeMap<u64, (bool, ())>,
-        },
+        Struct { addresses: Vec<IpAddr>, by_id: BTreeMap<u64, (bool, ())> },
     }
 
     fn shapes() -> Vec<Shape> {
@@ -304,11 +297,7 @@ mod tests {
             let mut damaged = bytes.clone();
             damaged[at] = byte;
             if let Ok(ours) = decode_exact::<Vec<Shape>>(&damaged) {
-                assert_eq!(
-                    rmp_serde::from_slice::<Vec<Shape>>(&damaged).unwrap(),
-                    ours,
-                    "{byte} at {at}"
-                );
+                assert_eq!(rmp_serde::from_slice::<Vec<Shape>>(&damaged).unwrap(), ours, "{byte} at {at}");
             }
         }
     }

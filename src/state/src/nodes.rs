@@ -45,18 +45,14 @@ fn node_of(group: &Group, node: &Node) -> InstanceRef {
 fn told(change: &ApplyContext<'_>) -> BTreeMap<NodeId, (String, String)> {
     let header = change.state.header();
     let places = header.nodes.iter();
-    places
-        .map(|(id, node)| (*id, header.shared.announced_address(*id, node)))
-        .collect()
+    places.map(|(id, node)| (*id, header.shared.announced_address(*id, node))).collect()
 }
 
 /// Publishes the new address of each node whose announced address changed.
 fn tell_moved(change: &mut ApplyContext<'_>, before: &BTreeMap<NodeId, (String, String)>) {
     let groups: Vec<_> = change.state.groups().cloned().collect();
     for (id, (host, port)) in told(change) {
-        let was_elsewhere = before
-            .get(&id)
-            .is_some_and(|place| *place != (host.clone(), port.clone()));
+        let was_elsewhere = before.get(&id).is_some_and(|place| *place != (host.clone(), port.clone()));
         let Some(node) = change.state.nodes().get(&id).filter(|_| was_elsewhere) else {
             continue;
         };

@@ -105,10 +105,7 @@ mod tests {
         assert!(state.may_send_orders(), "one that was never restored");
         state.begin_generation(Timestamp(40));
         assert!(!state.may_send_orders() && state.is_observe_only());
-        let replaced = OrderAuthority::Replaced {
-            others: "10.0.0.9".into(),
-            generation: 70,
-        };
+        let replaced = OrderAuthority::Replaced { others: "10.0.0.9".into(), generation: 70 };
         let (on, next) = (state.header().standing.clone(), replaced);
         let command = Command::Stand { on, next };
         assert!(done(&mut state, command.clone()));

@@ -29,9 +29,7 @@ pub(super) fn merge_addresses(
     let mut records: Vec<Member> = others.iter().filter_map(|other| group.members.remove(other)).collect();
     records.extend(group.members.remove(&address));
     // Prefer a record with a run id: without one, the instance never answered at that address.
-    let best = records
-        .into_iter()
-        .max_by_key(|member| (member.run_id.is_some(), member.synced));
+    let best = records.into_iter().max_by_key(|member| (member.run_id.is_some(), member.synced));
     group.members.insert(address, best.ok_or(Rejection::Moved)?);
     let other_addresses = &mut group.other_addresses;
     other_addresses.retain(|other, its| *other != address && *its != address);
@@ -46,9 +44,7 @@ pub(super) fn merge_addresses(
             abort.replicas.remove(other);
         }
     }
-    durability::readdress(&mut group, |known| {
-        Some(if others.contains(&known) { address } else { known })
-    });
+    durability::readdress(&mut group, |known| Some(if others.contains(&known) { address } else { known }));
     keep_leaving(change, group.id, address, others);
     if moves {
         group.epoch += 1;
@@ -63,13 +59,7 @@ pub(super) fn merge_addresses(
 
 /// Whether an open failover involves an instance at one of these addresses.
 fn is_in_failover(group: &Group, addresses: &BTreeSet<Address>) -> bool {
-    let Some(Failover {
-        candidate,
-        old_primary,
-        stage,
-        ..
-    }) = &group.failover
-    else {
+    let Some(Failover { candidate, old_primary, stage, .. }) = &group.failover else {
         return false;
     };
     let takes_part = [candidate, old_primary].iter().any(|known| addresses.contains(known));

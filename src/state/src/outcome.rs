@@ -106,17 +106,7 @@ impl DirtyRecords {
     /// Adds the records changed by a later entry.
     pub fn merge(&mut self, later: Self) {
         // Destructure exhaustively, so that a new kind of record does not compile until it is merged.
-        let Self {
-            groups,
-            users,
-            pools,
-            applied,
-            drains,
-            memberships,
-            redis_clusters,
-            history,
-            rollout,
-        } = later;
+        let Self { groups, users, pools, applied, drains, memberships, redis_clusters, history, rollout } = later;
         self.groups.extend(groups);
         self.users.extend(users);
         self.pools.extend(pools);

@@ -14,14 +14,10 @@ pub(super) fn follow_members(before: &Group, group: &mut Group) {
     let mut entries = std::mem::take(&mut group.config.outside.0);
     // Only a member with a host name moves. Its former address may become another's.
     for (address, host) in &before.hosts {
-        if group
-            .member_named(host, address.port)
-            .is_some_and(|now| now != *address)
+        if group.member_named(host, address.port).is_some_and(|now| now != *address)
             && let Some(outside) = entries.remove(&address.to_string())
         {
-            entries
-                .entry(OutsideAddresses::key(host, address.port))
-                .or_insert(outside);
+            entries.entry(OutsideAddresses::key(host, address.port)).or_insert(outside);
         }
     }
     let member = |instance: &str| {
@@ -49,25 +45,16 @@ pub(super) fn check(before: &State, state: &State, touched: &DirtyRecords) -> Re
         !own.is_empty() && before.group(group.id).is_none_or(|known| known.config.outside != *own)
     };
     // Renaming an entry when its member moves gives out no address, and must never fail.
-    let gives_out = |group: &Group| {
-        before
-            .group(group.id)
-            .is_none_or(|known| known.hosts == group.hosts || known.own != group.own)
-    };
+    let gives_out =
+        |group: &Group| before.group(group.id).is_none_or(|known| known.hosts == group.hosts || known.own != group.own);
     let mut groups = touched.groups.iter().filter_map(|id| state.group(*id));
     if *nodes == before.header().shared.outside && !groups.any(|group| is_changed(group) && gives_out(group)) {
         return Ok(());
     }
-    let instances = state
-        .groups()
-        .flat_map(|group| &group.config.outside.0)
-        .map(|(instance, outside)| (instance.clone(), outside));
+    let instances =
+        state.groups().flat_map(|group| &group.config.outside.0).map(|(instance, outside)| (instance.clone(), outside));
     let mut owners = BTreeMap::new();
-    for (owner, outside) in nodes
-        .iter()
-        .map(|(id, outside)| (format!("node {id}"), outside))
-        .chain(instances)
-    {
+    for (owner, outside) in nodes.iter().map(|(id, outside)| (format!("node {id}"), outside)).chain(instances) {
         // Both halves of a split have the entries of all their instances.
         if let Some(other) = owners.insert(outside, owner.clone()).filter(|other| *other != owner) {
             return Err(Rejection::Conflict(

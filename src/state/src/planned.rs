@@ -55,14 +55,9 @@ pub enum PlannedWorkChange {
     /// Instances join or leave a group.
     Members { group: GroupId, change: MembersChange },
     /// Sets the placement goal of each group's primary; `None` clears it.
-    Wish {
-        groups: BTreeMap<GroupId, Option<DesiredPrimary>>,
-    },
+    Wish { groups: BTreeMap<GroupId, Option<DesiredPrimary>> },
     /// Sets placement goals for both groups and Redis Cluster shards.
-    WishWithShards {
-        groups: BTreeMap<GroupId, Option<DesiredPrimary>>,
-        shards: ShardGoalUpdates,
-    },
+    WishWithShards { groups: BTreeMap<GroupId, Option<DesiredPrimary>>, shards: ShardGoalUpdates },
     /// Declares a region lost, so that another region takes over its groups.
     TakeOver {
         lost: String,
@@ -114,10 +109,7 @@ impl PlannedWorkChange {
     /// Returns the group whose planned work this change resumes, if any.
     pub fn resumed_group(&self) -> Option<GroupId> {
         match self {
-            Self::Members {
-                group,
-                change: MembersChange::Resume,
-            } => Some(*group),
+            Self::Members { group, change: MembersChange::Resume } => Some(*group),
             _ => None,
         }
     }
@@ -169,14 +161,9 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
                 members.filter(|(address, _)| group.is_on_host(**address, |ip| ip == *host))
             });
             let members = members.map(|(address, member)| (*address, member.run_id.clone()));
-            let nodes = change
-                .state
-                .redis_clusters()
-                .flat_map(|cluster| cluster.nodes_on(*host));
+            let nodes = change.state.redis_clusters().flat_map(|cluster| cluster.nodes_on(*host));
             let nodes = nodes.map(|(_, node)| (node.address, node.run_id.clone()));
-            drain.stage = DrainStage::Ready {
-                processes: members.chain(nodes).collect(),
-            };
+            drain.stage = DrainStage::Ready { processes: members.chain(nodes).collect() };
             change.put_drain(*host, drain);
         }
         PlannedWorkChange::EndDrain { host, on } => {
@@ -219,11 +206,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
             takeovers.insert(lost.clone(), takeover.clone());
             change.mark_changed();
         }
-        PlannedWorkChange::Split {
-            pool,
-            group,
-            change: wanted,
-        } => splits::apply(change, pool, group, wanted)?,
+        PlannedWorkChange::Split { pool, group, change: wanted } => splits::apply(change, pool, group, wanted)?,
         PlannedWorkChange::Members { group, change: wanted } => members::apply(change, *group, wanted)?,
         PlannedWorkChange::ForgetDrain { host, on } => {
             drain(change, *host, *on)?;
@@ -237,16 +220,10 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
 /// Stores the placement goals that are still achievable. Rejects the change if none is.
 fn wish(change: &mut ApplyContext<'_>, groups: &BTreeMap<GroupId, Option<DesiredPrimary>>) -> Result<(), Rejection> {
     let is_possible = |group: &Group, to: Address| group.primary != to && group.members.contains_key(&to);
-    let known = groups
-        .iter()
-        .filter_map(|(id, wish)| Some((change.state.group(*id)?, wish)));
+    let known = groups.iter().filter_map(|(id, wish)| Some((change.state.group(*id)?, wish)));
     let possible = known.filter(|(group, wish)| wish.as_ref().is_none_or(|wish| is_possible(group, wish.to)));
-    let changed: Vec<Group> = possible
-        .map(|(group, wish)| Group {
-            wish: wish.clone().map(Arc::new),
-            ..Group::clone(group)
-        })
-        .collect();
+    let changed: Vec<Group> =
+        possible.map(|(group, wish)| Group { wish: wish.clone().map(Arc::new), ..Group::clone(group) }).collect();
     if changed.is_empty() {
         return Err(Rejection::Moved);
     }
@@ -324,9 +301,7 @@ fn begin(change: &mut ApplyContext<'_>, new: &NewDrain) -> Result<(), Rejection>
 pub(super) fn primary_moved(change: &mut ApplyContext<'_>, id: GroupId, from: Address, to: Address, automatic: bool) {
     let taken = |(host, drain): (&IpAddr, &Arc<Drain>)| Some((*host, drain.is_active(), *drain.primaries.get(&id)?));
     let taken: Vec<(IpAddr, bool, DrainedPrimary)> = change.state.drains().filter_map(taken).collect();
-    let returned = taken
-        .iter()
-        .find(|(_, in_force, taken)| !in_force && taken.address == to);
+    let returned = taken.iter().find(|(_, in_force, taken)| !in_force && taken.address == to);
     let returned_at = returned.map(|(.., taken)| taken.at);
     // A drain may have ended while it was moving this primary away: that move is not an operator's choice.
     let ended = taken.iter().any(|(_, _, taken)| taken.address == from);

@@ -16,10 +16,7 @@ impl State {
     /// group, or an override says so.
     pub fn sheds_reads(&self, group: &Group, replica: Address, wall: Timestamp) -> bool {
         let decided = group.members.get(&replica).and_then(|member| member.reads.as_ref());
-        let is_leaving = || {
-            self.membership(group.id)
-                .is_some_and(|all| all.leaving.contains(&replica))
-        };
+        let is_leaving = || self.membership(group.id).is_some_and(|all| all.leaving.contains(&replica));
         match decided.filter(|reads| reads.is_active(wall)) {
             Some(reads) => !reads.serves,
             None => self.is_on_drained_host(group, replica) || is_leaving(),
@@ -59,12 +56,7 @@ pub(super) fn refresh_regions(change: &mut ApplyContext<'_>, before: Option<&App
     if before.and_then(places) == after.and_then(places) {
         return;
     }
-    let pools: Vec<_> = change
-        .state
-        .pools()
-        .filter(|pool| pool.readable.version > 0)
-        .cloned()
-        .collect();
+    let pools: Vec<_> = change.state.pools().filter(|pool| pool.readable.version > 0).cloned().collect();
     for pool in pools {
         let mut pool = Pool::clone(&pool);
         pool.readable.version = change.revision;

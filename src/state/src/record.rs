@@ -103,8 +103,5 @@ pub enum RecordError {
 }
 
 pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
-    decode_exact(value).map_err(|reason| RecordError::Value {
-        key: key.to_vec(),
-        reason,
-    })
+    decode_exact(value).map_err(|reason| RecordError::Value { key: key.to_vec(), reason })
 }

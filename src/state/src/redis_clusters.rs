@@ -105,10 +105,7 @@ fn check_claims(change: &ApplyContext<'_>, known: Option<&RedisCluster>, new: &R
     }
     let is_taken = claims.into_iter().any(|(id, address)| {
         let owner = change.state.other_owner(new, address, id);
-        matches!(
-            owner,
-            Some(InstanceOwner::Group(_) | InstanceOwner::RedisCluster(_, ClusterClaim::Node))
-        )
+        matches!(owner, Some(InstanceOwner::Group(_) | InstanceOwner::RedisCluster(_, ClusterClaim::Node)))
     });
     match is_taken && change.level() >= CLUSTER_REPAIRS_LEVEL {
         true => Err(Rejection::Moved),
@@ -200,14 +197,8 @@ pub(super) fn configure(
         work.begin_slot_work(SlotWork::new(*goal, change.now()).with_options(wanted.options));
         work.freed.extend(spares);
     }
-    let cluster = RedisCluster {
-        name: name.clone(),
-        version: change.revision,
-        changed: change.revision,
-        config,
-        nodes,
-        work,
-    };
+    let cluster =
+        RedisCluster { name: name.clone(), version: change.revision, changed: change.revision, config, nodes, work };
     check_claims(change, known.as_deref(), &cluster)?;
     let spares = cluster.config.spares.clone();
     change.put_redis_cluster(cluster);
@@ -241,14 +232,9 @@ pub(super) fn set_goals(change: &mut ApplyContext<'_>, wishes: &ShardGoalUpdates
 /// Forgets the shard primaries that a drain moved off `host`, so that they are not moved back.
 pub(super) fn forget_drain(change: &mut ApplyContext<'_>, host: IpAddr) {
     let clusters: Vec<_> = change.state.redis_clusters_on(host).cloned().collect();
-    for known in clusters
-        .iter()
-        .filter(|known| known.shards_drained_from(host).next().is_some())
-    {
+    for known in clusters.iter().filter(|known| known.shards_drained_from(host).next().is_some()) {
         let mut cluster = RedisCluster::clone(known);
-        known
-            .shards_drained_from(host)
-            .for_each(|shard| _ = cluster.work.taken.remove(&shard));
+        known.shards_drained_from(host).for_each(|shard| _ = cluster.work.taken.remove(&shard));
         change.put_redis_cluster(cluster);
     }
 }
@@ -261,9 +247,7 @@ pub(super) fn keeps_copies(
 ) -> bool {
     change.state.redis_clusters().all(|cluster| {
         let nodes = || cluster.nodes.values();
-        let mut shards = nodes()
-            .filter(|node| hosts(node.address.ip))
-            .filter_map(|node| node.shard);
+        let mut shards = nodes().filter(|node| hosts(node.address.ip)).filter_map(|node| node.shard);
         shards.all(|shard| nodes().any(|node| node.shard == Some(shard) && !is_away(node.address.ip)))
     })
 }

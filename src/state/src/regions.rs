@@ -72,9 +72,7 @@ impl State {
     /// Returns the home regions of the pools that use a group. `plan` rejects conflicting ones.
     pub fn homes_of(&self, group: &GroupName) -> impl Iterator<Item = &str> + use<'_> {
         let pools = self.pools_of(group).iter().filter_map(|pool| self.pool(pool.as_str()));
-        pools
-            .map(|pool| pool.config.home.as_str())
-            .filter(|home| !home.is_empty())
+        pools.map(|pool| pool.config.home.as_str()).filter(|home| !home.is_empty())
     }
 
     /// Returns the home region of a group, where its primary should run.

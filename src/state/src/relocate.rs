@@ -121,11 +121,7 @@ fn places(
             !is_recorded && !places.values().any(|taken| *taken == Some(*place))
         };
         let place = match to {
-            None if stays_member => Some(
-                Address::placeholders(from.port)
-                    .find(is_free)
-                    .ok_or(Rejection::Invalid)?,
-            ),
+            None if stays_member => Some(Address::placeholders(from.port).find(is_free).ok_or(Rejection::Invalid)?),
             _ => *to,
         };
         places.insert(*from, place);
@@ -184,11 +180,7 @@ fn move_in_applied(change: &mut ApplyContext<'_>, id: GroupId, places: &AddressR
         return;
     };
     let mut applied = before.as_ref().clone();
-    for address in applied
-        .instances
-        .iter_mut()
-        .filter(|address| before.hosts.contains_key(*address))
-    {
+    for address in applied.instances.iter_mut().filter(|address| before.hosts.contains_key(*address)) {
         *address = places.of(*address).unwrap_or(*address);
     }
     places.rekey(&mut applied.hosts);

@@ -138,10 +138,7 @@ impl State {
     /// Returns `now` with its log time raised to the state's clock, so that a new entry is never
     /// older than the last one.
     pub fn times(&self, now: ClockReading) -> ClockReading {
-        ClockReading {
-            log: self.header.now.max(now.log),
-            ..now
-        }
+        ClockReading { log: self.header.now.max(now.log), ..now }
     }
 
     /// Returns the state's revision, which every change increments.
@@ -156,11 +153,7 @@ impl State {
     /// Returns the voting nodes, whose verdicts count.
     pub fn electorate(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voter = |node: &Node| node.role == cfgserver_model::NodeRole::Voter;
-        self.header
-            .nodes
-            .iter()
-            .filter(move |(_, node)| voter(node))
-            .map(|(id, _)| *id)
+        self.header.nodes.iter().filter(move |(_, node)| voter(node)).map(|(id, _)| *id)
     }
 
     /// All groups in the order of their ids.
@@ -297,17 +290,8 @@ impl State {
     /// Encodes the header and the records in `touched` for storage.
     pub fn records(&self, touched: &DirtyRecords) -> Vec<StateRecord> {
         // Destructure exhaustively, so that a new kind of record does not compile until it is written.
-        let DirtyRecords {
-            groups,
-            users,
-            pools,
-            applied,
-            drains,
-            memberships,
-            redis_clusters,
-            history,
-            rollout,
-        } = touched;
+        let DirtyRecords { groups, users, pools, applied, drains, memberships, redis_clusters, history, rollout } =
+            touched;
         let mut keys = vec![RecordKey::Header];
         keys.extend(groups.iter().copied().map(RecordKey::Group));
         keys.extend(users.iter().cloned().map(RecordKey::User));
@@ -382,10 +366,7 @@ impl State {
             RecordKey::History(revision) => self.history.get(*revision).map(|record| pack(record.as_ref())),
             RecordKey::Rollout => self.rollout.as_ref().map(|rollout| pack(rollout.as_ref())),
         };
-        StateRecord {
-            key: key.to_bytes(),
-            value,
-        }
+        StateRecord { key: key.to_bytes(), value }
     }
 
     /// Rebuilds a state from its stored records; no records yield the empty state. Rejects records
@@ -403,10 +384,7 @@ impl State {
                 Some(RecordKey::Group(id)) => {
                     let group: Group = decode(&key, &value)?;
                     if group.id != id || state.groups.contains_key(&group.id) {
-                        return Err(RecordError::Contradiction(format!(
-                            "{} is not where it belongs",
-                            group.name
-                        )));
+                        return Err(RecordError::Contradiction(format!("{} is not where it belongs", group.name)));
                     }
                     addresses += group.addresses().count();
                     state.put(group);
@@ -439,9 +417,7 @@ impl State {
                 None => return Err(RecordError::Key(key)),
             }
         }
-        state
-            .check_whole(headers, addresses)
-            .map_err(RecordError::Contradiction)?;
+        state.check_whole(headers, addresses).map_err(RecordError::Contradiction)?;
         Ok(state)
     }
 
@@ -455,10 +431,7 @@ impl State {
         }
         let last = self.groups.get_max().map_or(0, |(id, _)| id.0);
         if last > self.header.next_group {
-            return Err(format!(
-                "group {last} is beyond the last one, {}",
-                self.header.next_group
-            ));
+            return Err(format!("group {last} is beyond the last one, {}", self.header.next_group));
         }
         let epoch = self.groups.values().map(|group| group.epoch).max().unwrap_or(0);
         if self.header.revision.max(self.header.next_group).max(epoch) > COUNT_MAX {
@@ -473,10 +446,7 @@ impl State {
 /// groups.
 fn replids(group: &Group) -> impl Iterator<Item = Arc<str>> + '_ {
     let lineage = group.primary_member().and_then(|member| member.lineage.as_ref());
-    lineage
-        .into_iter()
-        .flat_map(|lineage| [Some(lineage.replid.clone()), lineage.replid2.clone()])
-        .flatten()
+    lineage.into_iter().flat_map(|lineage| [Some(lineage.replid.clone()), lineage.replid2.clone()]).flatten()
 }
 
 /// Queries about drains, planned work, and what runs on a host.
@@ -531,10 +501,7 @@ impl State {
     /// Returns the groups affected by planned work: a drain, a placement goal, a membership change
     /// or a split.
     pub fn groups_with_planned_work(&self) -> BTreeSet<GroupId> {
-        let drained = self
-            .drains
-            .iter()
-            .flat_map(|(host, drain)| self.groups_of_drain(*host, drain));
+        let drained = self.drains.iter().flat_map(|(host, drain)| self.groups_of_drain(*host, drain));
         let changing = self.memberships().filter(|(_, membership)| membership.is_active());
         let wishes = self.wishes.iter().copied();
         let splits = self.splits().flat_map(|(_, name, split)| [name, &split.from]);
@@ -562,11 +529,7 @@ impl State {
 
     /// Whether the cluster keeps its Raft majority without the nodes that match `is_away`.
     pub fn keeps_majority_without(&self, is_away: impl Fn(NodeId, &Node) -> bool) -> bool {
-        let voters = self
-            .header
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.role == NodeRole::Voter);
+        let voters = self.header.nodes.iter().filter(|(_, node)| node.role == NodeRole::Voter);
         let (mut all, mut there) = (0_usize, 0);
         for (id, node) in voters {
             all += 1;
@@ -732,8 +695,7 @@ impl State {
 
     /// The Redis Clusters with a node on a host.
     pub fn redis_clusters_on(&self, host: IpAddr) -> impl Iterator<Item = &Arc<RedisCluster>> {
-        self.redis_clusters()
-            .filter(move |cluster| cluster.nodes_on(host).next().is_some())
+        self.redis_clusters().filter(move |cluster| cluster.nodes_on(host).next().is_some())
     }
 
     /// Returns the Redis Clusters with a node on any of these hosts.
@@ -741,8 +703,7 @@ impl State {
         &'a self,
         hosts: &'a BTreeSet<IpAddr>,
     ) -> impl Iterator<Item = &'a Arc<RedisCluster>> {
-        self.redis_clusters()
-            .filter(|cluster| cluster.nodes.values().any(|node| hosts.contains(&node.address.ip)))
+        self.redis_clusters().filter(|cluster| cluster.nodes.values().any(|node| hosts.contains(&node.address.ip)))
     }
 
     /// Returns the number of shard primaries on a host, as last observed by the leader.
@@ -753,9 +714,7 @@ impl State {
 
     /// Returns the number of shard primaries that a drain has moved off a host.
     pub fn shards_taken_from(&self, host: IpAddr) -> usize {
-        self.redis_clusters()
-            .flat_map(|cluster| cluster.shards_drained_from(host))
-            .count()
+        self.redis_clusters().flat_map(|cluster| cluster.shards_drained_from(host)).count()
     }
 
     /// Returns the effective credentials, TLS settings and mode of a Redis Cluster: its own

@@ -68,20 +68,9 @@ impl State {
             after: Some(format!("{date} {time} UTC").into()),
             names: vec![ObjectKind::CLUSTER.into()],
         };
-        let changed = OperatorChange {
-            values: vec![value],
-            left_out: 0,
-        };
+        let changed = OperatorChange { values: vec![value], left_out: 0 };
         let (revision, what) = (state.revision(), HistoryEvent::Changed(changed));
-        state.history_mut().put(
-            revision,
-            HistoryRecord {
-                at: now,
-                date: None,
-                by,
-                what,
-            },
-        );
+        state.history_mut().put(revision, HistoryRecord { at: now, date: None, by, what });
         state
     }
 
@@ -148,9 +137,7 @@ impl State {
     /// they are discovered again through the primary.
     fn forget_copies_for_splits(&mut self) {
         let pending = self.splits().filter(|(_, _, split)| split.is_pending());
-        let pending: Vec<_> = pending
-            .map(|(_, _, split)| (split.from.clone(), split.instances.clone()))
-            .collect();
+        let pending: Vec<_> = pending.map(|(_, _, split)| (split.from.clone(), split.instances.clone())).collect();
         for (from, instances) in pending {
             if let Some(group) = self.group_named(from.as_str()) {
                 let mut group = Group::clone(group);
@@ -230,11 +217,7 @@ impl State {
             }
             if !known.left.is_empty() {
                 let left = known.left.clone();
-                let kept = Membership {
-                    version: revision,
-                    left,
-                    ..Membership::default()
-                };
+                let kept = Membership { version: revision, left, ..Membership::default() };
                 self.put_membership(id, kept);
             }
         }
@@ -299,13 +282,7 @@ mod tests {
         let (mut state, known) = (State::default(), group());
         done(
             &mut state,
-            Command::Monitor {
-                name: known.name,
-                primary: known.primary,
-                host: None,
-                quorum: 1,
-                settings: Vec::new(),
-            },
+            Command::Monitor { name: known.name, primary: known.primary, host: None, quorum: 1, settings: Vec::new() },
         );
         let group = state.group_named("g").unwrap().clone();
         let learn = Command::Learn {
@@ -341,27 +318,13 @@ mod tests {
             group.members[&NEW].old
         };
         assert_eq!(mark(5), Some(StaleReason::Restarted));
-        assert_eq!(
-            mark(6),
-            Some(StaleReason::Since(Timestamp(6))),
-            "it had followed, and was cut off"
-        );
+        assert_eq!(mark(6), Some(StaleReason::Since(Timestamp(6))), "it had followed, and was cut off");
     }
 
     fn form() -> Command {
-        let new = NewGroup {
-            primary: NEW,
-            instances: vec![(NEW, None)],
-            quorum: 1,
-            own: SettingOverrides::default(),
-        };
-        let change = FleetChange {
-            groups: BTreeMap::from([(group().name, new)]),
-            ..FleetChange::default()
-        };
-        Command::ApplyFleet {
-            change: Box::new(change),
-        }
+        let new = NewGroup { primary: NEW, instances: vec![(NEW, None)], quorum: 1, own: SettingOverrides::default() };
+        let change = FleetChange { groups: BTreeMap::from([(group().name, new)]), ..FleetChange::default() };
+        Command::ApplyFleet { change: Box::new(change) }
     }
 
     #[test]
@@ -386,19 +349,13 @@ mod tests {
     }
 
     fn put_pool(state: &mut State, weight: u32) {
-        let server = PoolServer {
-            name: ServerName::new("s").unwrap(),
-            weight,
-            group: group().name,
-        };
+        let server = PoolServer { name: ServerName::new("s").unwrap(), weight, group: group().name };
         let change = PoolChange {
             on: state.pool("p").map_or(0, |pool| pool.changed),
             config: Some(PoolConfig::new(RingConfig::default(), vec![server]).into()),
         };
-        let change = FleetChange {
-            pools: BTreeMap::from([(PoolName::new("p").unwrap(), change)]),
-            ..FleetChange::default()
-        };
+        let change =
+            FleetChange { pools: BTreeMap::from([(PoolName::new("p").unwrap(), change)]), ..FleetChange::default() };
         let change = Box::new(change);
         assert!(done(state, Command::ApplyFleet { change }));
     }
@@ -413,10 +370,7 @@ mod tests {
         let mut state = restore(state, 1_000);
         let first = state.revision();
         let versions = [known, known + 1, first - 1, first];
-        assert_eq!(
-            versions.map(|version| forgets(&state, version)),
-            [false, true, true, false]
-        );
+        assert_eq!(versions.map(|version| forgets(&state, version)), [false, true, true, false]);
         // Restore again, from a backup made before any fleet file was applied.
         state = restore(state, 2_000);
         assert!(forgets(&state, known + 1) && forgets(&state, first + 1));

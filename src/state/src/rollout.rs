@@ -118,10 +118,7 @@ pub(super) fn begin(change: &mut ApplyContext<'_>, wanted: &RolloutOptions) {
 
 /// Records a rollout's progress. Rejects the update if the rollout has ended or been replaced.
 pub(super) fn report(change: &mut ApplyContext<'_>, news: &RolloutUpdate) -> Result<(), Rejection> {
-    let open = change
-        .state
-        .rollout()
-        .filter(|open| open.is_open() && open.begun == news.begun);
+    let open = change.state.rollout().filter(|open| open.is_open() && open.begun == news.begun);
     let mut rollout = open.ok_or(Rejection::Moved)?.as_ref().clone();
     rollout.stage.clone_from(&news.stage);
     rollout.unsaved.retain(|instance| !news.saved.contains(instance));

@@ -30,11 +30,7 @@ impl ReconfigRole {
     /// Returns a node's role in a group's switches: `Leader` only if it leads and the group is in
     /// mode `manage`.
     pub fn of(group: &Group, leads: bool) -> Self {
-        if leads && group.config.mode == cfgserver_model::GroupMode::Manage {
-            Self::Leader
-        } else {
-            Self::Observer
-        }
+        if leads && group.config.mode == cfgserver_model::GroupMode::Manage { Self::Leader } else { Self::Observer }
     }
 }
 
@@ -45,11 +41,7 @@ pub fn scripts_for(event: &RenderedEvent, group: &Group, role: ReconfigRole) -> 
     let mut jobs = Vec::new();
     if event.level == EventLevel::Warning && !config.notification_script.is_empty() {
         let payload = String::from_utf8_lossy(&event.payload).into_owned();
-        jobs.push(vec![
-            config.notification_script.clone(),
-            event.channel.to_owned(),
-            payload,
-        ]);
+        jobs.push(vec![config.notification_script.clone(), event.channel.to_owned(), payload]);
     }
     if let Some((from, to)) = &event.switch {
         jobs.extend(reconfig_script(group, role, from, to));

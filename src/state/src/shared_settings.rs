@@ -79,11 +79,7 @@ impl SharedSetting {
 impl SharedSettings {
     /// Returns whether clients are given host names or IP addresses of instances.
     pub fn naming(&self) -> AnnounceMode {
-        if self.announce_hostnames {
-            AnnounceMode::Names
-        } else {
-            AnnounceMode::Addresses
-        }
+        if self.announce_hostnames { AnnounceMode::Names } else { AnnounceMode::Addresses }
     }
 
     /// Returns the host and port that a node announces to clients.
@@ -114,7 +110,6 @@ impl SharedSettings {
             }
             SharedSetting::AnnouncePort { node, port } => self.announced.entry(*node).or_default().port = *port,
         }
-        self.announced
-            .retain(|_, announced| *announced != AnnouncedAddress::default());
+        self.announced.retain(|_, announced| *announced != AnnouncedAddress::default());
     }
 }

@@ -44,9 +44,7 @@ impl State {
     /// Returns the pending split that will create a group of this name.
     pub fn pending_split(&self, name: &str) -> Option<&Split> {
         let mut pending = self.splits().filter(|(_, _, split)| split.is_pending());
-        pending
-            .find(|(_, new, _)| new.as_str() == name)
-            .map(|(.., split)| split)
+        pending.find(|(_, new, _)| new.as_str() == name).map(|(.., split)| split)
     }
 }
 
@@ -129,11 +127,7 @@ fn of_twin<'a>(
 /// candidate nor the current primary may be among the departing instances: that primary must serve
 /// no clients for a while.
 pub(super) fn is_still_desired(state: &State, group: &Group, candidate: Address, twin: &SplitCandidate) -> bool {
-    let stay = |split: &Split| {
-        [candidate, group.primary]
-            .iter()
-            .all(|one| !split.instances.contains(one))
-    };
+    let stay = |split: &Split| [candidate, group.primary].iter().all(|one| !split.instances.contains(one));
     of_twin(state, group, twin).is_some_and(|(_, _, split)| stay(split))
 }
 
@@ -160,40 +154,21 @@ pub(super) fn cut_over(
     let lineage = group.members.remove(&former).and_then(|member| member.lineage);
     group.hosts.remove(&former);
     change.put(group.clone());
-    let mut membership = change
-        .state
-        .membership(group.id)
-        .map_or_else(Membership::default, |known| known.as_ref().clone());
-    let left = FormerMember {
-        run_id: failover.old_run_id.clone(),
-        lineage,
-        was_member: true,
-        at: change.now(),
-    };
+    let mut membership =
+        change.state.membership(group.id).map_or_else(Membership::default, |known| known.as_ref().clone());
+    let left = FormerMember { run_id: failover.old_run_id.clone(), lineage, was_member: true, at: change.now() };
     membership.left.insert(former, left);
     change.put_membership(group.id, membership);
 
-    let monitored = OriginalMonitorArgs {
-        address: twin.address,
-        host: hosts.get(&twin.address).cloned(),
-        quorum: split.quorum,
-    };
-    let id = groups::create(
-        change,
-        &name,
-        &monitored,
-        &with_kept_settings(group, &split.own),
-        parted,
-    )?;
+    let monitored =
+        OriginalMonitorArgs { address: twin.address, host: hosts.get(&twin.address).cloned(), quorum: split.quorum };
+    let id = groups::create(change, &name, &monitored, &with_kept_settings(group, &split.own), parted)?;
     let mut new = change.state.group(id).ok_or(Rejection::Moved)?.as_ref().clone();
     failover::record(&mut new, twin.address, proof, None);
     (new.hosts, new.epoch, new.config_epoch) = (hosts, group.epoch, group.epoch);
     new.histories.clone_from(&group.histories);
     durability::split(group, &mut new);
-    let steps = new
-        .replicas()
-        .map(|(address, _)| (*address, ReconfStep::Waiting))
-        .collect::<BTreeMap<_, _>>();
+    let steps = new.replicas().map(|(address, _)| (*address, ReconfStep::Waiting)).collect::<BTreeMap<_, _>>();
     new.failover = Some(Failover {
         candidate: twin.address,
         candidate_run_id: twin.run_id.clone(),
@@ -202,18 +177,11 @@ pub(super) fn cut_over(
         ..failover.clone()
     });
     // Publish a switch for the new name: clients may already have looked it up, and got the former primary.
-    let switch = EventKind::Switch {
-        group: name.clone(),
-        from: former,
-        to: twin.address,
-    };
+    let switch = EventKind::Switch { group: name.clone(), from: former, to: twin.address };
     change.emit(id, switch);
     change.put(new);
-    let applied = AppliedGroup {
-        instances: split.instances.clone(),
-        own: split.own.clone(),
-        ..AppliedGroup::default()
-    };
+    let applied =
+        AppliedGroup { instances: split.instances.clone(), own: split.own.clone(), ..AppliedGroup::default() };
     change.put_applied(id, applied);
 
     // Read the pool again: the switch of the group's primary has given it a new version.
@@ -222,8 +190,7 @@ pub(super) fn cut_over(
     config.regroup(&split.servers, &name);
     let mut pool = pool.with_config(Arc::new(config), change.revision);
     pool.moved = change.revision;
-    pool.readable
-        .remove_instances(&split.from, &split.instances, change.revision);
+    pool.readable.remove_instances(&split.from, &split.instances, change.revision);
     put_stage(change, &mut pool, &name, SplitStage::Following { former });
     let histories = halves::begin(change, [&split.from, &name]);
     if let Some(split) = Arc::make_mut(&mut pool.splits).get_mut(&name) {
@@ -272,11 +239,7 @@ pub(super) fn apply(
     name: &GroupName,
     wanted: &SplitChange,
 ) -> Result<(), Rejection> {
-    let mut pool = change
-        .state
-        .pool(pool.as_str())
-        .map(|pool| Pool::clone(pool))
-        .ok_or(Rejection::Moved)?;
+    let mut pool = change.state.pool(pool.as_str()).map(|pool| Pool::clone(pool)).ok_or(Rejection::Moved)?;
     let split = pool.splits.get(name).cloned().ok_or(Rejection::Moved)?;
     let (SplitChange::Followed { on } | SplitChange::Cleaned { on, .. }) = wanted;
     if *on != split.version {
@@ -366,10 +329,7 @@ pub(super) fn end_obsolete(change: &mut ApplyContext<'_>, pool: &PoolName) -> Re
             ..DesiredMembers::default()
         };
         new.joining.retain(|address, _| !split.instances.contains(address));
-        let instances = split
-            .instances
-            .iter()
-            .filter(|address| group.members.contains_key(address));
+        let instances = split.instances.iter().filter(|address| group.members.contains_key(address));
         new.leaving.extend(instances);
         members::want(change, &group, &new)?;
     }

@@ -11,10 +11,7 @@ use crate::Command;
 /// Returns a command that sets the user named `text`, with these space-separated ACL rules.
 pub fn set(text: &str, rules: &str) -> Command {
     let rules = rules.split(' ').map(|rule| AclRule::new(rule.as_bytes()).unwrap());
-    Command::SetUser {
-        name: UserName::new(text.as_bytes()).unwrap(),
-        rules: rules.collect(),
-    }
+    Command::SetUser { name: UserName::new(text.as_bytes()).unwrap(), rules: rules.collect() }
 }
 
 /// Returns a command that makes these ids the cluster's voting nodes.

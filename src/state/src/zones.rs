@@ -53,9 +53,7 @@ impl<'a> Zones<'a> {
     }
 
     pub fn networks(self) -> impl Iterator<Item = (&'a str, &'a [Network])> {
-        self.0
-            .iter()
-            .map(|(name, networks)| (name.as_str(), networks.as_slice()))
+        self.0.iter().map(|(name, networks)| (name.as_str(), networks.as_slice()))
     }
 
     /// Returns the zone of an IP address; empty if it is in none.

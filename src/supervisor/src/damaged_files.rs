@@ -78,10 +78,7 @@ async fn check_primary(supervision: &Supervision<'_, '_>, role: &Role) -> anyhow
     let primary = &group.primary;
     let is_primary = matches!(role, Role::Primary { .. }) || primary.is(supervision.me);
     ensure!(!is_primary, "this instance is the primary");
-    ensure!(
-        primary.is_up() && !group.is_promoting,
-        "the group has no running primary"
-    );
+    ensure!(primary.is_up() && !group.is_promoting, "the group has no running primary");
     let info = Instance::at(supervision.config, primary.place()).info().await;
     let info = info.with_context(|| format!("cannot query the primary at {}", primary.address))?;
     let is_serving =
@@ -89,11 +86,7 @@ async fn check_primary(supervision: &Supervision<'_, '_>, role: &Role) -> anyhow
     ensure!(is_serving, "the primary at {} is not serving yet", primary.address);
     // The leader names a source only if a resync from it loses nothing.
     let is_source = matches!(role, Role::ReplicaOf(source) if *source == primary.address);
-    ensure!(
-        is_source || info.keys > 0,
-        "the primary at {} has no keys",
-        primary.address
-    );
+    ensure!(is_source || info.keys > 0, "the primary at {} has no keys", primary.address);
     Ok(())
 }
 
@@ -130,10 +123,7 @@ impl FilesAside {
         if pending.is_none() {
             fs::write(folder.join(PENDING_FILE), "")?;
         }
-        let mut aside = Self {
-            folder,
-            moves: Vec::new(),
-        };
+        let mut aside = Self { folder, moves: Vec::new() };
         for (file, kept) in moves {
             if let Err(error) = move_file(&file, &kept) {
                 aside.move_back()?;

@@ -108,10 +108,7 @@ impl Group {
         let status: Status = parse_document(Ok(status.clone()))?.map_err(|refusal| anyhow!(refusal))?;
         let with_status = |entry| {
             let member = Member::read(entry)?;
-            let row = status
-                .instances
-                .iter()
-                .find(|row| row.address == member.address.to_string());
+            let row = status.instances.iter().find(|row| row.address == member.address.to_string());
             let unfit = row.map_or("it has no status yet", |row| &row.unfit).to_owned();
             let is_last_resort = row.is_some_and(|row| row.last_resort);
             anyhow::Ok(Member {

@@ -38,11 +38,8 @@ pub(crate) async fn report_exit(config: &RunConfig, me: &StartReport, nodes: &Mu
     let (mut nodes, ended_at) = (nodes.lock().await, clock.now());
     let asking = async {
         loop {
-            let report = StartReport {
-                saved_ms: config.redis.saved_ms(),
-                waited_ms: clock.now().since(ended_at),
-                ..me.clone()
-            };
+            let report =
+                StartReport { saved_ms: config.redis.saved_ms(), waited_ms: clock.now().since(ended_at), ..me.clone() };
             match nodes.start_role(&report).await {
                 Ok(Some(StartRole::Wait { .. })) | Err(_) => sleep_ms(REPORT_RETRY_MS).await,
                 Ok(_) => return,
@@ -63,13 +60,7 @@ pub(crate) async fn prepare_to_stop<'a>(
     clock: Clock,
 ) {
     let own = Instance::own(config);
-    let mut handover = Handover {
-        config,
-        me,
-        nodes,
-        settings,
-        own,
-    };
+    let mut handover = Handover { config, me, nodes, settings, own };
     // Priority 0 keeps a primary that is also stopping from handing over to this instance.
     if let Err(error) = handover.set("replica-priority", "0").await {
         warn!(target: LOG, %error, "cannot set replica-priority to 0");
@@ -94,9 +85,7 @@ async fn step_down(handover: &mut Handover<'_, '_>, clock: Clock, obstacle: &mut
     loop {
         let info = handover.own.info().await.ok();
         let progress = match info {
-            Some(InstanceInfo {
-                role: Role::Replica, ..
-            }) => Ok(Progress::Replica),
+            Some(InstanceInfo { role: Role::Replica, .. }) => Ok(Progress::Replica),
             info => handover.request_switchover(info).await,
         };
         match progress.unwrap_or_else(|fault| Progress::Pending(format!("{fault:#}"))) {
@@ -121,12 +110,7 @@ async fn until_abandoned(config: &RunConfig, clock: Clock) {
     let (mut own, mut accompanied_at) = (Instance::own(config), clock.now());
     while clock.now().since(accompanied_at) < ABANDONED_MS {
         sleep_ms(RETRY_MS).await;
-        let Ok(
-            info @ InstanceInfo {
-                role: Role::Primary, ..
-            },
-        ) = own.info().await
-        else {
+        let Ok(info @ InstanceInfo { role: Role::Primary, .. }) = own.info().await else {
             accompanied_at = clock.now();
             continue;
         };
@@ -168,11 +152,7 @@ impl Handover<'_, '_> {
         if own.is_none() && !group.primary.is(self.me) {
             return Ok(Progress::Replica);
         }
-        if group.is_promoting
-            || own
-                .as_ref()
-                .is_some_and(|own| own.run_id.as_str() != group.primary.run_id)
-        {
+        if group.is_promoting || own.as_ref().is_some_and(|own| own.run_id.as_str() != group.primary.run_id) {
             return Ok(Progress::Pending("the nodes have not settled on a primary".to_owned()));
         }
         // An operator may be restarting the primary from a backup, which a successor would overwrite.
@@ -221,11 +201,7 @@ impl Handover<'_, '_> {
 fn smaller_cache(own: MemorySizes, successors: &[Option<MemorySizes>]) -> Option<u64> {
     let is_smaller = |its: &MemorySizes| its.evicts && its.limit > 0 && (own.limit == 0 || its.limit < own.limit);
     let limits = successors.iter().map(|its| Some(its.filter(is_smaller)?.limit));
-    limits
-        .collect::<Option<Vec<_>>>()
-        .filter(|_| own.evicts)?
-        .into_iter()
-        .max()
+    limits.collect::<Option<Vec<_>>>().filter(|_| own.evicts)?.into_iter().max()
 }
 
 /// Keeps the settings of a stopping instance out of `redis.conf`, which the nodes rewrite when they change its role. With a priority of 0
@@ -256,12 +232,7 @@ impl<'a> SavedSettings<'a> {
 
     pub(crate) fn restore(&self) {
         let Some(file) = self.redis.file else { return };
-        for (name, value) in self
-            .saved
-            .borrow()
-            .iter()
-            .filter(|(name, value)| self.in_file(name) != *value)
-        {
+        for (name, value) in self.saved.borrow().iter().filter(|(name, value)| self.in_file(name) != *value) {
             if let Err(error) = replace_setting(Path::new(&self.redis.words[file]), name, value.as_deref()) {
                 warn!(target: LOG, %error, "cannot restore {name} in the configuration file");
             }
@@ -281,11 +252,7 @@ mod tests {
 
     #[test]
     fn a_priority_of_zero_stays_in_the_file_only_if_it_was_there_before() {
-        for (line, priority) in [
-            ("", None),
-            ("slave-priority 7\n", Some("7")),
-            ("replica-priority 0\n", Some("0")),
-        ] {
+        for (line, priority) in [("", None), ("slave-priority 7\n", Some("7")), ("replica-priority 0\n", Some("0"))] {
             let file = tempfile::NamedTempFile::new().unwrap();
             let read =
                 || RedisCommand::read(vec!["redis-server".to_owned(), file.path().display().to_string()]).unwrap();
@@ -301,11 +268,7 @@ mod tests {
 
     #[test]
     fn a_primary_evicts_only_for_successors_that_are_all_smaller_caches() {
-        let memory = |limit, evicts| MemorySizes {
-            limit,
-            evicts,
-            ..MemorySizes::default()
-        };
+        let memory = |limit, evicts| MemorySizes { limit, evicts, ..MemorySizes::default() };
         let cache = |limit| Some(memory(limit, true));
         assert_eq!(smaller_cache(memory(20, true), &[cache(5), cache(10)]), Some(10));
         assert_eq!(smaller_cache(memory(20, true), &[cache(5), cache(20)]), None);

@@ -26,12 +26,7 @@ pub(crate) struct Instance<'a> {
 
 impl<'a> Instance<'a> {
     pub(crate) fn at(config: &'a RunConfig, place: HostPort) -> Self {
-        Self {
-            config,
-            place,
-            link: None,
-            passwords: None,
-        }
+        Self { config, place, link: None, passwords: None }
     }
 
     /// Logs in with this password alone, or not at all.
@@ -59,9 +54,7 @@ impl<'a> Instance<'a> {
                 return outcome;
             }
         }
-        let RunConfig {
-            user, password, tls, ..
-        } = self.config;
+        let RunConfig { user, password, tls, .. } = self.config;
         let mut outcome = Ok(Reply::Null);
         for password in self.passwords.clone().unwrap_or_else(|| password.candidates()) {
             let login = password.and_then(|password| auth_request(user, password.bytes()));
@@ -91,29 +84,19 @@ impl<'a> Instance<'a> {
 
     pub(crate) async fn setting(&mut self, name: &str) -> anyhow::Result<String> {
         let reply = self.call(&["CONFIG", "GET", name]).await?;
-        Ok(reply
-            .value(name)
-            .and_then(Reply::as_text)
-            .unwrap_or_default()
-            .to_owned())
+        Ok(reply.value(name).and_then(Reply::as_text).unwrap_or_default().to_owned())
     }
 }
 
 /// Returns the announced addresses of a primary's connected replicas.
 pub(crate) fn listed_replicas(primary: &InstanceInfo) -> Vec<HostPort> {
     let by_address = primary.replicas.iter().map(|line| place(line.address));
-    let by_name = primary.named_replicas.iter().map(|line| HostPort {
-        host: line.host.to_string(),
-        port: line.port,
-    });
+    let by_name = primary.named_replicas.iter().map(|line| HostPort { host: line.host.to_string(), port: line.port });
     by_address.chain(by_name).collect()
 }
 
 pub(crate) fn place(address: Address) -> HostPort {
-    HostPort {
-        host: address.ip.to_string(),
-        port: address.port,
-    }
+    HostPort { host: address.ip.to_string(), port: address.port }
 }
 
 /// Whether the server has sent nothing, not even an error.

@@ -35,13 +35,7 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new(group: Group, at: Instant) -> Self {
-        Self {
-            group,
-            at,
-            do_nodes_refuse: false,
-            outlived_nodes_at: None,
-            rejected: Vec::new(),
-        }
+        Self { group, at, do_nodes_refuse: false, outlived_nodes_at: None, rejected: Vec::new() }
     }
 
     /// Returns why the last primary no longer holds. `is_alone` says that no other instance has answered.
@@ -166,10 +160,7 @@ fn judge(answers: &[(&Member, Answer)]) -> Evidence {
             // Another process at the address, as after a restart without its configuration, was promoted by no node.
             Answer::Info(info) if info.run_id.as_str() != replica.run_id => continue,
             Answer::Info(info) if has_left(info) => {
-                return Evidence::Replaced(format!(
-                    "{} has left the primary at {}",
-                    replica.address, primary.address
-                ));
+                return Evidence::Replaced(format!("{} has left the primary at {}", replica.address, primary.address));
             }
             Answer::Refused => continue,
             Answer::Silent if replica.can_take_over() => silent = Some(replica.address),
@@ -225,16 +216,8 @@ mod tests {
         let info = |run_id, role| Answer::Info(healthy_info(run_id, role).into());
         let replica = || info("b", Role::Replica);
         assert_eq!(judged(2, [replica(), replica()]), "followed");
-        assert_eq!(
-            judged(2, [replica(), Answer::Silent]),
-            "followed",
-            "only this instance misses it"
-        );
-        assert_eq!(
-            judged(1, [replica(), Answer::Refused]),
-            "followed",
-            "its process is gone"
-        );
+        assert_eq!(judged(2, [replica(), Answer::Silent]), "followed", "only this instance misses it");
+        assert_eq!(judged(1, [replica(), Answer::Refused]), "followed", "its process is gone");
         assert_eq!(judged(1, [replica(), info("restarted", Role::Primary)]), "followed");
         assert_eq!(judged(1, [replica(), Answer::Silent]), "doubt");
         assert_eq!(judged(0, [Answer::Silent, Answer::Silent]), "doubt");
@@ -276,10 +259,7 @@ mod tests {
         let is_in_doubt = |is_listed: bool, rejected: &mut Vec<Address>| {
             let mut its = healthy_info("a", Role::Primary);
             let (address, offset) = (replica.address, 0);
-            its.replicas = is_listed
-                .then_some(ReplicaLine { address, offset })
-                .into_iter()
-                .collect();
+            its.replicas = is_listed.then_some(ReplicaLine { address, offset }).into_iter().collect();
             let mut answers = [(&primary, Answer::Info(its.into())), (&replica, Answer::Refused)];
             silence_rejections(&mut answers, rejected);
             matches!(judge(&answers), Evidence::Doubt(_))

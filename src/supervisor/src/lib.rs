@@ -102,10 +102,7 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         tasks.spawn("forward", forwarding);
     }
     if let Some(tls) = config.tls.as_ref().or(config.nodes.login.tls.as_ref()) {
-        tasks.spawn(
-            "certificates",
-            tls.certificates().clone().watch_files(clock, tasks.stopping()),
-        );
+        tasks.spawn("certificates", tls.certificates().clone().watch_files(clock, tasks.stopping()));
     }
     config.redis.check_acl_file(config.password.initial.is_some())?;
     // All requests share one connection, which still works while DNS does not.
@@ -114,26 +111,14 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         () = signals.stop() => return Ok(0),
         found = startup::find_role(config, &nodes, &health, clock) => found,
     };
-    let mut supervision = Supervision {
-        config,
-        clock,
-        me: &me,
-        nodes: &nodes,
-        health: &health,
-        primary: &primary,
-        signals,
-    };
+    let mut supervision =
+        Supervision { config, clock, me: &me, nodes: &nodes, health: &health, primary: &primary, signals };
     let mut exit = supervision.run_redis(&role).await?;
     if exit.has_failed_to_start && !health.is_stopping() {
-        exit = damaged_files::start_without(&mut supervision, &role)
-            .await?
-            .unwrap_or(exit);
+        exit = damaged_files::start_without(&mut supervision, &role).await?.unwrap_or(exit);
     }
     if !health.set_stopping() {
-        let report = StartReport {
-            ended: exit.run_id,
-            ..me.clone()
-        };
+        let report = StartReport { ended: exit.run_id, ..me.clone() };
         handover::report_exit(config, &report, &nodes, clock).await;
     }
     let files = config.redis.clone();
@@ -147,9 +132,7 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
 
 async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<net::Listener>> {
     let Some(address) = address else { return Ok(None) };
-    let listener = net::listen_when_assigned(address)
-        .await
-        .with_context(|| format!("cannot listen on {address}"))?;
+    let listener = net::listen_when_assigned(address).await.with_context(|| format!("cannot listen on {address}"))?;
     Ok(Some(listener))
 }
 

@@ -129,11 +129,7 @@ impl Monitor<'_, '_> {
         let unknown_since = self.unknown_since.take();
         let is_this = |member: &Member| member.run_id == info.run_id.as_str();
         if is_this(&group.primary) {
-            ensure!(
-                group.primary.last_error.is_empty() || !group.primary.is_down,
-                "{}",
-                group.primary.last_error
-            );
+            ensure!(group.primary.last_error.is_empty() || !group.primary.is_down, "{}", group.primary.last_error);
             self.forget_removed_replicas(group).await;
             return Ok(());
         }
@@ -146,10 +142,7 @@ impl Monitor<'_, '_> {
             );
             return Ok(());
         }
-        let unknown_ms = self
-            .clock
-            .now()
-            .since(*self.unknown_since.insert(unknown_since.unwrap_or(self.clock.now())));
+        let unknown_ms = self.clock.now().since(*self.unknown_since.insert(unknown_since.unwrap_or(self.clock.now())));
         let is_own =
             |name: &str, port| port == self.config.name.port && name.eq_ignore_ascii_case(&self.config.name.host);
         let record = group.members().find(|member| {
@@ -162,11 +155,7 @@ impl Monitor<'_, '_> {
         if let Some(record) = record.filter(|record| unknown_ms >= UNKNOWN_MS_MAX && !record.last_error.is_empty()) {
             // The cause may be the network or TLS, so a password that could not be offered comes second.
             let offer = offered.err().map(|fault| format!("; {fault:#}")).unwrap_or_default();
-            bail!(
-                "the nodes cannot monitor this instance at {}: {}{offer}",
-                record.address,
-                record.last_error
-            );
+            bail!("the nodes cannot monitor this instance at {}: {}{offer}", record.address, record.last_error);
         }
         offered?;
         if record.is_none() && info.role != Role::Primary && group.primary.is_up() {
@@ -181,10 +170,7 @@ impl Monitor<'_, '_> {
             !info.is_detached(),
             "this instance was removed from its group: stop it, or add it again with `cfgserver replica add`"
         );
-        let is_chained = group
-            .replicas
-            .iter()
-            .any(|replica| Some(replica.address) == info.primary);
+        let is_chained = group.replicas.iter().any(|replica| Some(replica.address) == info.primary);
         if info.primary == Some(group.primary.address) || info.primary_link_up && !is_chained {
             return Ok(());
         }
@@ -198,9 +184,7 @@ impl Monitor<'_, '_> {
             primary.port
         );
         if its.run_id.as_str() == group.primary.run_id {
-            self.own
-                .call(&["REPLICAOF", &primary.host, &primary.port.to_string()])
-                .await?;
+            self.own.call(&["REPLICAOF", &primary.host, &primary.port.to_string()]).await?;
         }
         Ok(())
     }

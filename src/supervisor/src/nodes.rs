@@ -121,10 +121,7 @@ impl<'a> Nodes<'a> {
         let node = tokio::time::timeout(QUERY_TIMEOUT, NodeClient::connect_to(&nodes, place)).await;
         let node = node.unwrap_or_else(|_| Err(anyhow!("timed out")));
         let mut node = node.with_context(|| place.to_string())?;
-        let operator = Operator {
-            name: format!("run@{}", self.config.name),
-            reason: String::new(),
-        };
+        let operator = Operator { name: format!("run@{}", self.config.name), reason: String::new() };
         operator.identify(&mut node.link, QUERY_TIMEOUT).await;
         Ok(node)
     }
@@ -164,10 +161,7 @@ impl<'a> Nodes<'a> {
         };
         let info = Info::parse(info)?;
         let is_current = info.number("raft_contact_ms").is_some_and(|ms| ms <= CONTACT_MS_MAX);
-        ensure!(
-            is_current && info.number("raft_ready") == Some(1),
-            "the node has no leader"
-        );
+        ensure!(is_current && info.number("raft_ready") == Some(1), "the node has no leader");
         self.count = info.number("raft_nodes").unwrap_or(1);
         let group = match error_text(primary) {
             Some(refusal) if ErrorReplyKind::of(refusal) == ErrorReplyKind::NoSuchGroup => None,
@@ -224,22 +218,14 @@ impl<'a> Nodes<'a> {
 
     /// Makes the nodes forget the group's unreachable replicas.
     pub(crate) async fn forget_dead_replicas(&mut self) -> anyhow::Result<()> {
-        let pattern: String = self
-            .config
-            .group
-            .as_str()
-            .chars()
-            .flat_map(|letter| ['\\', letter])
-            .collect();
+        let pattern: String = self.config.group.as_str().chars().flat_map(|letter| ['\\', letter]).collect();
         self.require(&["SENTINEL", "RESET", &pattern]).await
     }
 
     /// Enables host names in the cluster if this instance, or the one at `name`, needs them.
     pub(crate) async fn enable_host_names(&mut self, name: &HostPort) -> anyhow::Result<()> {
-        let needed = [
-            ("resolve-hostnames", name.ip().is_none()),
-            ("announce-hostnames", self.config.announces_hostnames),
-        ];
+        let needed =
+            [("resolve-hostnames", name.ip().is_none()), ("announce-hostnames", self.config.announces_hostnames)];
         for (setting, _) in needed.into_iter().filter(|(_, is_needed)| *is_needed) {
             let current = self.change(&["SENTINEL", "CONFIG", "GET", setting]).await?.ok();
             if current.as_ref().and_then(|reply| reply.value(setting)?.as_text()) != Some("yes") {
@@ -271,10 +257,7 @@ impl<'a> Nodes<'a> {
         if words.is_empty() || self.outside == OptionalSetting::Applied {
             return Ok(());
         }
-        match self
-            .change(&[&["SENTINEL", "SET", config.group.as_str()], &words[..]].concat())
-            .await?
-        {
+        match self.change(&[&["SENTINEL", "SET", config.group.as_str()], &words[..]].concat()).await? {
             Ok(_) => self.outside = OptionalSetting::Applied,
             Err(refusal) if self.outside == OptionalSetting::Untried => {
                 warn!(target: LOG, "the nodes refuse the outside address, trying again until they accept it: {refusal}");
@@ -299,10 +282,7 @@ impl<'a> Nodes<'a> {
             self.busy_time = OptionalSetting::Applied;
             return Ok(());
         }
-        match self
-            .change(&["SENTINEL", "SET", config.group.as_str(), name, value])
-            .await?
-        {
+        match self.change(&["SENTINEL", "SET", config.group.as_str(), name, value]).await? {
             Ok(_) => self.busy_time = OptionalSetting::Applied,
             Err(refusal) if self.busy_time == OptionalSetting::Untried => {
                 warn!(target: LOG, "the nodes refuse {name}, trying again until they accept it: {refusal}");
@@ -321,9 +301,7 @@ impl<'a> Nodes<'a> {
 
     /// Returns the user that the nodes log in as on the instances; empty for the default one.
     pub(crate) async fn auth_user(&mut self) -> anyhow::Result<String> {
-        self.setting("auth-user")
-            .await?
-            .context("the nodes do not report auth-user")
+        self.setting("auth-user").await?.context("the nodes do not report auth-user")
     }
 
     /// Returns the value of a group setting; `None` if the node does not know that setting.
@@ -338,8 +316,7 @@ impl<'a> Nodes<'a> {
 
     /// Removes the group's own value of a setting.
     pub(crate) async fn inherit(&mut self, setting: &str) -> anyhow::Result<()> {
-        self.require(&["CFG", "INHERIT", self.config.group.as_str(), setting])
-            .await
+        self.require(&["CFG", "INHERIT", self.config.group.as_str(), setting]).await
     }
 
     /// Lets this process's user log in on the nodes with one more password, unless it can already. Returns whether it has added it.
@@ -350,12 +327,7 @@ impl<'a> Nodes<'a> {
         let node = self.connect().await?;
         let place = node.address.clone();
         self.connection = Some(node);
-        match login
-            .dial(&place, QUERY_TIMEOUT)
-            .await?
-            .call(&[request(&["PING"])], QUERY_TIMEOUT)
-            .await
-        {
+        match login.dial(&place, QUERY_TIMEOUT).await?.call(&[request(&["PING"])], QUERY_TIMEOUT).await {
             Err(LinkError::Auth(_)) => {}
             reply => return Ok(reply.map(|_| false)?),
         }
@@ -401,8 +373,7 @@ impl<'a> Nodes<'a> {
 
     async fn listen(&mut self, changed: &Notify) -> anyhow::Result<Infallible> {
         let mut node = self.connect().await?;
-        node.query_all(&[request(&["SUBSCRIBE", "+switch-master"])], QUERY_TIMEOUT)
-            .await?;
+        node.query_all(&[request(&["SUBSCRIBE", "+switch-master"])], QUERY_TIMEOUT).await?;
         loop {
             if let Reply::Array(message) = node.link.next_message().await?
                 && let Some(payload) = message.last().and_then(Reply::as_text)

@@ -15,10 +15,7 @@ impl Password {
     /// Returns the passwords to try: the initial one, and the file's if that has changed. A rotation
     /// may reach the file before or after the server.
     pub(crate) fn candidates(&self) -> Vec<Option<Secret>> {
-        [self.initial.clone()]
-            .into_iter()
-            .chain(self.changed().map(Some))
-            .collect()
+        [self.initial.clone()].into_iter().chain(self.changed().map(Some)).collect()
     }
 
     /// Returns the file's password if it is no longer the initial one.
@@ -56,10 +53,7 @@ mod tests {
     fn a_reverted_password_is_a_change() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let [old, new] = ["old", "new"].map(|text| Secret::new(text.as_bytes()));
-        let password = Password {
-            initial: Some(old.clone()),
-            file: Some(file.path().to_owned()),
-        };
+        let password = Password { initial: Some(old.clone()), file: Some(file.path().to_owned()) };
         std::fs::write(&file, "old\n").unwrap();
         assert_eq!(password.changed_since(None), None);
         assert_eq!(password.changed_since(Some(&new)), Some(old));

@@ -48,18 +48,11 @@ impl RedisProcess {
             }
             Role::ReplicaOf(primary) => {
                 info!(target: LOG, %primary, "starting Redis as a replica");
-                words.extend([
-                    "--replicaof".to_owned(),
-                    primary.ip.to_string(),
-                    primary.port.to_string(),
-                ]);
+                words.extend(["--replicaof".to_owned(), primary.ip.to_string(), primary.port.to_string()]);
             }
             Role::Primary { min_replicas } => {
                 info!(target: LOG, "starting Redis as the primary");
-                for (name, value) in WriteMinimum::settings(*min_replicas)
-                    .into_iter()
-                    .filter(|_| *min_replicas > 0)
-                {
+                for (name, value) in WriteMinimum::settings(*min_replicas).into_iter().filter(|_| *min_replicas > 0) {
                     words.extend([format!("--{name}"), value.to_string()]);
                 }
                 // Pass the file without its `replicaof`:
@@ -72,14 +65,7 @@ impl RedisProcess {
             }
         }
         let (host, port) = (&config.name.host, config.name.port.to_string());
-        let own = [
-            "--daemonize",
-            "no",
-            "--replica-announce-ip",
-            host,
-            "--replica-announce-port",
-            &port,
-        ];
+        let own = ["--daemonize", "no", "--replica-announce-ip", host, "--replica-announce-port", &port];
         words.extend(own.map(str::to_owned));
         // Pass passwords on standard input, because every user can read a command line.
         input.push_str(&credentials(config));
@@ -100,12 +86,7 @@ impl RedisProcess {
             // If Redis exits without reading this, its exit code says more than the broken pipe.
             _ = stdin.write_all(input.as_bytes()).await;
         }
-        Ok(Self {
-            child,
-            pid: pid.context("the process has no id")?,
-            clock,
-            started: clock.now(),
-        })
+        Ok(Self { child, pid: pid.context("the process has no id")?, clock, started: clock.now() })
     }
 
     /// Logs how Redis ended, and returns its exit code as a shell would.
@@ -139,9 +120,7 @@ fn credentials(config: &RunConfig) -> String {
         None => true,
     };
     let missing = settings.into_iter().filter(|(name, _)| is_missing(name));
-    missing
-        .map(|(name, value)| format!("{name} {}\n", quoted(value)))
-        .collect()
+    missing.map(|(name, value)| format!("{name} {}\n", quoted(value))).collect()
 }
 
 pub(crate) fn terminate(pid: Pid) {
@@ -160,12 +139,7 @@ impl Signals {
         let other = |kind: Signal| io::Result::Ok((signal(SignalKind::from_raw(kind.as_raw()))?, kind));
         Ok(Self {
             stops: [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?],
-            others: [
-                other(Signal::HUP)?,
-                other(Signal::QUIT)?,
-                other(Signal::USR1)?,
-                other(Signal::USR2)?,
-            ],
+            others: [other(Signal::HUP)?, other(Signal::QUIT)?, other(Signal::USR1)?, other(Signal::USR2)?],
         })
     }
 

@@ -58,10 +58,7 @@ impl RedisCommand {
         }
         command.options_at = command.file.unwrap_or(program) + 1;
         while let Some(word) = arguments.next() {
-            ensure!(
-                word != "-",
-                "Redis cannot read its configuration from standard input here: use a file"
-            );
+            ensure!(word != "-", "Redis cannot read its configuration from standard input here: use a file");
             let Some(option) = word.strip_prefix("--") else {
                 continue;
             };
@@ -70,17 +67,11 @@ impl RedisCommand {
                 (option, value.map_or("", String::as_str))
             });
             let name = canonical(name);
-            ensure!(
-                name != "replicaof",
-                "remove {word} from the command: the nodes decide the role"
-            );
+            ensure!(name != "replicaof", "remove {word} from the command: the nodes decide the role");
             command.has_saved_password &= name != "requirepass";
             command.settings.insert(name, value.to_owned());
         }
-        ensure!(
-            !command.is_on("cluster-enabled"),
-            "run supervises members of groups, not of a Redis Cluster"
-        );
+        ensure!(!command.is_on("cluster-enabled"), "run supervises members of groups, not of a Redis Cluster");
         Ok(Self { words, ..command })
     }
 
@@ -108,10 +99,7 @@ impl RedisCommand {
                     self.has_static_role |= !is_appended;
                     // Port 0 marks an instance that has stepped down: it still has a replica's data.
                     let port = words.next().and_then(|port| port.parse().ok());
-                    self.source = port.map(|port| HostPort {
-                        host: value.clone(),
-                        port,
-                    });
+                    self.source = port.map(|port| HostPort { host: value.clone(), port });
                 }
                 _ => self.file_without_role.extend([line, "\n"]),
             }
@@ -187,11 +175,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [main, included] = ["redis.conf", "more.conf"].map(|name| folder.path().join(name).display().to_string());
         fs::write(&included, "requirepass \"a b\"\r\nSLAVEOF old 6379\r\n").unwrap();
-        fs::write(
-            &main,
-            format!("# it's a comment\nport 7000\nsave 60 1\ninclude {included}\n"),
-        )
-        .unwrap();
+        fs::write(&main, format!("# it's a comment\nport 7000\nsave 60 1\ninclude {included}\n")).unwrap();
         let command = read(&["taskset", "1", "/bin/valkey-server", &main, "--save", "", "--port 7001"]).unwrap();
         assert_eq!((command.file, command.port()), (Some(3), 7001));
         assert_eq!(command.password().unwrap().bytes(), b"a b");

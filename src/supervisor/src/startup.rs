@@ -83,12 +83,7 @@ impl Startup<'_, '_> {
         if !self.is_configured {
             self.nodes.enable_host_names(&self.config.name).await?;
             self.nodes.apply_settings().await?;
-            for (name, value) in self
-                .config
-                .settings
-                .iter()
-                .filter(|setting| may_need_supervision(setting))
-            {
+            for (name, value) in self.config.settings.iter().filter(|setting| may_need_supervision(setting)) {
                 if self.nodes.set(&[name, value]).await.is_err() {
                     // This request shows the nodes that the group is under `cfgserver run`. Its answer predates the setting.
                     self.ask_leader(&me, &group).await?;

@@ -18,13 +18,8 @@ use crate::{LOG, RunConfig, damaged_files, sleep_ms};
 /// How long Redis may be silent before `/live` fails. A restart would not help a command that is only slow.
 const SILENT_MS_MAX: DurationMs = 60_000;
 const FIRST_POLL_MS: DurationMs = 10;
-const TLS_FILES: [&str; 5] = [
-    "tls-cert-file",
-    "tls-key-file",
-    "tls-ca-cert-file",
-    "tls-client-cert-file",
-    "tls-client-key-file",
-];
+const TLS_FILES: [&str; 5] =
+    ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-client-cert-file", "tls-client-key-file"];
 
 pub(crate) struct Upkeep<'a> {
     config: &'a RunConfig,
@@ -121,9 +116,7 @@ impl<'a> Upkeep<'a> {
     /// Lets Redis follow a primary that has no password yet, which refuses `AUTH PASSWORD`, but accepts any password with a user's name.
     /// This is no start option, because Redis before 6 lacks it.
     async fn name_default_user(&mut self) {
-        let RunConfig {
-            password, user, redis, ..
-        } = self.config;
+        let RunConfig { password, user, redis, .. } = self.config;
         if self.has_named_user || password.initial.is_none() || !user.is_empty() || redis.get("masteruser").is_some() {
             return;
         }
@@ -150,9 +143,7 @@ impl<'a> Upkeep<'a> {
             let file = self.own.setting("tls-cert-file").await?;
             self.own.call(&["CONFIG", "SET", "tls-cert-file", &file]).await
         };
-        reloading
-            .await
-            .map_err(|fault| anyhow!("Redis cannot load the changed certificates: {fault}"))?;
+        reloading.await.map_err(|fault| anyhow!("Redis cannot load the changed certificates: {fault}"))?;
         self.loaded = stamps;
         info!(target: LOG, "Redis has loaded the changed certificates");
         Ok(())
@@ -166,13 +157,9 @@ impl<'a> Upkeep<'a> {
         let granting = async {
             let words = grant(&self.config.user, &password);
             self.own.call(&words.each_ref().map(String::as_str)).await?;
-            self.own
-                .call(&["CONFIG", "SET", "masterauth", &as_word(&password)])
-                .await
+            self.own.call(&["CONFIG", "SET", "masterauth", &as_word(&password)]).await
         };
-        granting
-            .await
-            .map_err(|fault| anyhow!("Redis does not take the changed password: {fault}"))?;
+        granting.await.map_err(|fault| anyhow!("Redis does not take the changed password: {fault}"))?;
         self.granted = Some(password);
         info!(target: LOG, "the password file has changed: Redis accepts the old and the new password until it restarts");
         Ok(())

@@ -170,11 +170,7 @@ pub(super) fn regions_nodes_last(scene: &mut Scene) -> String {
 pub(super) fn lose_region(scene: &mut Scene) -> String {
     part_regions(scene);
     last(GIVEN_UP_MS);
-    let found = if scene.has_regions {
-        regions::take_over(scene)
-    } else {
-        "nobody takes over".to_owned()
-    };
+    let found = if scene.has_regions { regions::take_over(scene) } else { "nobody takes over".to_owned() };
     format!("the west is cut off; {found}")
 }
 
@@ -191,10 +187,7 @@ fn narrow(scene: &mut Scene, nodes: &[usize]) -> String {
         scene.narrow(*node, kbit, queue_ms);
     }
     let ids: Vec<String> = nodes.iter().map(|node| scene.nodes[*node].id.to_string()).collect();
-    format!(
-        "node {} sends with {kbit} kbit/s, a queue of {queue_ms} ms",
-        ids.join(", ")
-    )
+    format!("node {} sends with {kbit} kbit/s, a queue of {queue_ms} ms", ids.join(", "))
 }
 
 pub(super) fn narrow_leader(scene: &mut Scene) -> String {

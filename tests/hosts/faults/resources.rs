@@ -27,9 +27,7 @@ fn write_much(node: &Node) -> Option<()> {
     let batch = 200;
     for number in 0..batch {
         let value = (40_000 + number).to_string();
-        client
-            .send(&["SENTINEL", "SET", name, "failover-timeout", &value])
-            .ok()?;
+        client.send(&["SENTINEL", "SET", name, "failover-timeout", &value]).ok()?;
     }
     (0..batch).try_for_each(|_| client.read().map(|_| ())).ok()
 }
@@ -51,9 +49,7 @@ pub(super) fn disk_read_only(scene: &mut Scene) -> String {
     scene.kill_node(node);
     scene.nodes[node].disk.write_protect(true);
     scene.nodes[node].start();
-    let ended = within(Duration::from_secs(20), || {
-        scene.nodes[node].process.has_ended().then_some(())
-    });
+    let ended = within(Duration::from_secs(20), || scene.nodes[node].process.has_ended().then_some(()));
     let how = if ended.is_some() { "refuses to start" } else { "runs" };
     format!("node {} {how}", scene.nodes[node].id)
 }
@@ -68,10 +64,7 @@ fn descriptors(scene: &mut Scene, node: usize) -> String {
     let primary = scene.primary(group);
     scene.kill_redis(primary);
     let id = scene.nodes[node].id;
-    format!(
-        "node {id} has {open} open and may open {spare} more; {} killed",
-        scene.name(primary)
-    )
+    format!("node {id} has {open} open and may open {spare} more; {} killed", scene.name(primary))
 }
 
 pub(super) fn descriptors_leader(scene: &mut Scene) -> String {

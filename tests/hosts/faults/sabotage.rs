@@ -6,14 +6,8 @@ use crate::scene::Scene;
 /// Each with a word of the violation that it must cause.
 pub(crate) const ALL: &[(Fault, &str)] = &[
     (super::fault("second-primary", MOMENT, second_primary), "two primaries"),
-    (
-        super::fault("forgotten-writes", MOMENT, forgotten_writes),
-        "writes lost",
-    ),
-    (
-        super::fault("undone-names", MOMENT, undone_names),
-        "an operator's acknowledged write",
-    ),
+    (super::fault("forgotten-writes", MOMENT, forgotten_writes), "writes lost"),
+    (super::fault("undone-names", MOMENT, undone_names), "an operator's acknowledged write"),
 ];
 
 const MOMENT: (u64, u64) = (300, 300);

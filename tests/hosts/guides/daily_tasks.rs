@@ -34,12 +34,8 @@ pub(crate) fn follow() {
     servers[1].until("redis-cli INFO replication", "master_link_status:up");
 
     let mut page = start_nodes(&nodes, 26_379);
-    let typed = [
-        "cfgserver group add orders",
-        "cfgserver switchover orders",
-        "cfgserver status",
-    ]
-    .map(|line| page.take(line));
+    let typed =
+        ["cfgserver group add orders", "cfgserver switchover orders", "cfgserver status"].map(|line| page.take(line));
     assert!(typed.len() < COMMANDS_MAX, "init is one more");
     let [add, switchover, status] = typed;
     // Redis has hosts of its own here, from which the nodes refuse changes.
@@ -62,15 +58,9 @@ pub(crate) fn follow() {
     nodes[0].types(&switchover);
     nodes[0].until(&status, " OK");
     nodes[2].until("redis-cli -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders", "10.0.1.2");
-    assert!(
-        nodes[0].types(&add).contains("exists"),
-        "a repeated command must not undo the switchover"
-    );
+    assert!(nodes[0].types(&add).contains("exists"), "a repeated command must not undo the switchover");
     nodes[0].types("cfgserver drain 10.0.1.1 --dry-run");
-    assert_eq!(
-        document(&nodes[0], "cfgserver maintenance pause --dry-run")["dry-run"],
-        true
-    );
+    assert_eq!(document(&nodes[0], "cfgserver maintenance pause --dry-run")["dry-run"], true);
     assert!(!nodes[0].types(&status).contains("paused"));
     // The applications log in as `default`.
     let reset = "cfgserver reset-password --data-dir /var/lib/cfgserver";
@@ -88,79 +78,43 @@ pub(crate) fn follow() {
     daily_tasks(&nodes[1], ("carts", 6_380), (3, &nodes[2]), 4);
     daily_tasks(&laptop, ("stock", 6_381), (1, &nodes[0]), 5);
     // Nodes that have joined are protected too.
-    is_refused(
-        &servers[0],
-        "cfgserver group pause orders --node 10.0.0.1",
-        "client.toml",
-    );
+    is_refused(&servers[0], "cfgserver group pause orders --node 10.0.0.1", "client.toml");
     laptop.types("cfgserver node transfer");
     let users = laptop.types("cfgserver user list");
     let has = |words: [&str; 2]| users.lines().any(|line| line.split_whitespace().take(2).eq(words));
-    assert!(
-        has(["admin", "admin"]) && has(["carts", "app"]) && has(["stock", "app"]),
-        "{users}"
-    );
+    assert!(has(["admin", "admin"]) && has(["carts", "app"]) && has(["stock", "app"]), "{users}");
     laptop.types("cfgserver user remove carts --yes && cfgserver group remove carts --yes");
     is_refused(&laptop, "cfgserver group show carts", "no group carts");
     // The nodes go on without their first user, and do not create it again.
     nodes[1]
         .types("cfgserver user remove stock --yes && cfgserver user remove admin --yes && systemctl restart cfgserver");
-    assert!(
-        !nodes[1]
-            .until("cfgserver user list", "default")
-            .contains("admin  admin")
-    );
+    assert!(!nodes[1].until("cfgserver user list", "default").contains("admin  admin"));
     nodes[2].until("cfgserver status", " OK");
     is_refused(&laptop, "cfgserver group pause orders", "rejected");
 }
 
 fn daily_tasks(person: &Machine, (group, port): (&str, u16), (old_id, host): (u64, &Machine), new_id: u64) {
-    person.types(&format!(
-        "cfgserver group add {group} 10.0.1.1:{port} --reason 'a new service'"
-    ));
+    person.types(&format!("cfgserver group add {group} 10.0.1.1:{port} --reason 'a new service'"));
     person.types(&format!("cfgserver replica add {group} 10.0.1.2:{port}"));
-    is_refused(
-        person,
-        &format!("cfgserver group set {group} quorum=many --dry-run"),
-        "many",
-    );
-    person.types(&format!(
-        "cfgserver group set {group} down-after-milliseconds=4000 --dry-run"
-    ));
-    assert!(
-        !person
-            .types(&format!("cfgserver group show {group} || true"))
-            .contains("=4000")
-    );
+    is_refused(person, &format!("cfgserver group set {group} quorum=many --dry-run"), "many");
+    person.types(&format!("cfgserver group set {group} down-after-milliseconds=4000 --dry-run"));
+    assert!(!person.types(&format!("cfgserver group show {group} || true")).contains("=4000"));
     person.types(&format!("cfgserver group set {group} down-after-milliseconds=4000"));
     person.until(&format!("cfgserver group show {group}"), "down-after-milliseconds=4000");
-    person.types(&format!(
-        "cfgserver group pause {group} --for 1h && cfgserver group resume {group}"
-    ));
+    person.types(&format!("cfgserver group pause {group} --for 1h && cfgserver group resume {group}"));
     person.until(&format!("cfgserver history {group}"), "a new service");
 
     host.types("systemctl stop cfgserver");
     person.until("cfgserver node list", "down");
     person.starts("replace", &format!("cfgserver node replace {old_id} --yes"));
     let said = person.until("cat /var/log/replace.log", "Waiting");
-    said.lines()
-        .filter_map(|line| line.strip_prefix("    "))
-        .for_each(|line| _ = host.types(line));
-    person.until(
-        "cat /var/log/replace.log",
-        &format!("Replaced node {old_id} with node {new_id}"),
-    );
+    said.lines().filter_map(|line| line.strip_prefix("    ")).for_each(|line| _ = host.types(line));
+    person.until("cat /var/log/replace.log", &format!("Replaced node {old_id} with node {new_id}"));
     assert_eq!(document(person, "cfgserver node list").as_array().unwrap().len(), 3);
 
     let added = document(person, &format!("cfgserver user add {group} --role app"));
-    let login = format!(
-        "--user {group} --pass {} --no-auth-warning",
-        added["password"].as_str().unwrap()
-    );
-    host.until(
-        &format!("redis-cli -p 26379 {login} SENTINEL GET-MASTER-ADDR-BY-NAME {group}"),
-        "10.0.1.1",
-    );
+    let login = format!("--user {group} --pass {} --no-auth-warning", added["password"].as_str().unwrap());
+    host.until(&format!("redis-cli -p 26379 {login} SENTINEL GET-MASTER-ADDR-BY-NAME {group}"), "10.0.1.1");
     host.until(&format!("redis-cli -p 26379 {login} SENTINEL REMOVE {group}"), "NOPERM");
     person.until("cfgserver status", " OK");
 }

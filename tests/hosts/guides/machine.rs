@@ -66,17 +66,12 @@ impl Machine {
         for folder in ["etc/cfgserver", "etc/nutcracker", "etc/redis"] {
             fs::create_dir_all(files.join(folder)).unwrap();
         }
-        Self {
-            host: Host::new(name, ip),
-            files,
-        }
+        Self { host: Host::new(name, ip), files }
     }
 
     /// Writes a file, by its path on this host, or in the folder where the person types.
     pub(crate) fn write(&self, path: &str, text: &str) {
-        let path = path
-            .strip_prefix('/')
-            .map_or_else(|| self.home().join(path), |path| self.files.join(path));
+        let path = path.strip_prefix('/').map_or_else(|| self.home().join(path), |path| self.files.join(path));
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
@@ -137,10 +132,7 @@ impl Machine {
 
     /// Starts a Redis server on a port of all its addresses.
     pub(crate) fn starts_redis(&self, port: u16) {
-        self.starts(
-            "redis",
-            &format!("redis-server --port {port} --save '' --protected-mode no --dir /var/lib/redis"),
-        );
+        self.starts("redis", &format!("redis-server --port {port} --save '' --protected-mode no --dir /var/lib/redis"));
         self.until(&format!("redis-cli -p {port} PING"), "PONG");
     }
 }

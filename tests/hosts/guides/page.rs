@@ -17,21 +17,14 @@ impl Page {
     pub(crate) fn open(name: &'static str) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name);
         let text = fs::read_to_string(path).unwrap();
-        Self {
-            name,
-            left: snippets(&text),
-        }
+        Self { name, left: snippets(&text) }
     }
 
     /// The next one, which begins so: another order, or a command between them, is a change that the test has to follow.
     #[track_caller]
     pub(crate) fn take(&mut self, beginning: &str) -> String {
         let next = self.left.pop_front().unwrap_or_default();
-        assert!(
-            next.starts_with(beginning),
-            "{}: `{beginning}` was wanted, `{next}` stands there",
-            self.name
-        );
+        assert!(next.starts_with(beginning), "{}: `{beginning}` was wanted, `{next}` stands there", self.name);
         next
     }
 

@@ -52,10 +52,7 @@ pub(crate) fn follow() {
         proxy.write("/etc/cfgserver/agent.password", &password);
         proxy.types("chmod 600 /etc/cfgserver/agent.password");
         let checked = proxy.types(&check);
-        assert!(
-            checked.contains("sigma-server001") && checked.contains("sigma-server002"),
-            "{checked}"
-        );
+        assert!(checked.contains("sigma-server001") && checked.contains("sigma-server002"), "{checked}");
         proxy.types(&start);
     }
     let listed = page.take("cfgserver status proxies");

@@ -64,9 +64,7 @@ impl Judge {
     pub(crate) fn judge(&mut self, run: &mut Run, kind: Kind) -> Vec<String> {
         if let Err(complaint) = settle(run) {
             let status = run.fleet.command(&["status", "--full"]).said();
-            run.violate(format!(
-                "not all is well after {WELL:?}: {complaint}; the status: {status}"
-            ));
+            run.violate(format!("not all is well after {WELL:?}: {complaint}; the status: {status}"));
         }
         if let Some(text) = self.dishonest(&run.fleet, &run.clients) {
             run.violate(text);
@@ -117,11 +115,7 @@ impl Judge {
         let least = self.sum.0 + if may_lose { 0 } else { acknowledged };
         ledgers.first()?;
         // Another step may have taken the keeper's disk, or the primary that had just received them.
-        let stranded = if excuses.may_lose_increments {
-            &[][..]
-        } else {
-            &excuses.stranded
-        };
+        let stranded = if excuses.may_lose_increments { &[][..] } else { &excuses.stranded };
         within(EQUAL, || {
             found = joined::check_stranded(&run.fleet, stranded).and_then(|()| joined::equal_sum(&run.fleet, &online));
             found.as_ref().ok().filter(|sum| **sum >= least).map(drop)
@@ -139,19 +133,11 @@ impl Judge {
         let (before, most) = (self.sum.0, self.sum.0 + self.sum.1 + acknowledged + unknown);
         self.sum = (sum, most.saturating_sub(sum).min(unknown));
         if sum < before + acknowledged {
-            println!(
-                "    {}: {} of {acknowledged} increments are lost",
-                joined::NAME,
-                before + acknowledged - sum
-            );
+            println!("    {}: {} of {acknowledged} increments are lost", joined::NAME, before + acknowledged - sum);
         }
         let is_wrong = if sum < least { MISSING } else { "doubled" };
-        (!(least..=most).contains(&sum)).then(|| {
-            format!(
-                "{}: increments are {is_wrong}: the sum is {sum}, not {least} to {most}",
-                joined::NAME
-            )
-        })
+        (!(least..=most).contains(&sum))
+            .then(|| format!("{}: increments are {is_wrong}: the sum is {sum}, not {least} to {most}", joined::NAME))
     }
 
     /// The status must not say OK while clients fail, and must name the groups whose clients do.
@@ -227,13 +213,8 @@ impl Judge {
             violations.extend(self.losses.uncounted(fleet, &group.name, cut_off.len() + by_hand));
         }
         for (door, book) in &clients.doors {
-            let written = book
-                .read()
-                .since(from)
-                .iter()
-                .filter(|write| write.outcome.is_done())
-                .copied()
-                .collect::<Vec<_>>();
+            let written =
+                book.read().since(from).iter().filter(|write| write.outcome.is_done()).copied().collect::<Vec<_>>();
             let Some((low, high)) = written.first().zip(written.last()) else {
                 continue;
             };
@@ -299,10 +280,7 @@ impl Judge {
 
 fn complain(name: &str, missing: &[&Write]) -> Option<String> {
     let (first, last) = (missing.first()?, missing.last()?);
-    let confirmed = missing
-        .iter()
-        .filter(|write| write.outcome == Outcome::Confirmed)
-        .count();
+    let confirmed = missing.iter().filter(|write| write.outcome == Outcome::Confirmed).count();
     Some(format!(
         "{name}: {} acknowledged writes are {MISSING}, {confirmed} of them confirmed by a replica: from {} ms at {} to {} ms at {}",
         missing.len(),
@@ -326,9 +304,7 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
         None => {
             // A primary that has just come back looks well until it is known with which data.
             last(STILL_MS);
-            complaint_of(&mut run.fleet, &run.clients, since)
-                .is_none()
-                .then_some(())
+            complaint_of(&mut run.fleet, &run.clients, since).is_none().then_some(())
         }
     });
     well.ok_or(complaint)

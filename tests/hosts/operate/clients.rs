@@ -38,16 +38,8 @@ impl Glance {
     /// Whether it names a group among what needs attention.
     pub(crate) fn names(&self, group: &str) -> bool {
         let rows = |list: &str| self.status[list].as_array().cloned().unwrap_or_default();
-        let in_names = |row: &Json| {
-            row["names"]
-                .as_array()
-                .is_some_and(|names| names.iter().any(|name| name == group))
-        };
-        let in_words = |row: &Json| {
-            row["what"]
-                .as_str()
-                .is_some_and(|what| what.ends_with(&format!(" {group}")))
-        };
+        let in_names = |row: &Json| row["names"].as_array().is_some_and(|names| names.iter().any(|name| name == group));
+        let in_words = |row: &Json| row["what"].as_str().is_some_and(|what| what.ends_with(&format!(" {group}")));
         rows("attention").iter().any(|row| row["name"] == group)
             || rows("problems").iter().any(|row| in_names(row) || in_words(row))
     }
@@ -55,9 +47,7 @@ impl Glance {
     /// The instances that have a kind of problem.
     pub(crate) fn instances(&self, kind: &str) -> Vec<SocketAddr> {
         let problems = self.status["problems"].as_array().into_iter().flatten();
-        let names = problems
-            .filter(|row| row["kind"] == kind)
-            .filter_map(|row| row["names"].as_array());
+        let names = problems.filter(|row| row["kind"] == kind).filter_map(|row| row["names"].as_array());
         names.flatten().filter_map(|name| name.as_str()?.parse().ok()).collect()
     }
 
@@ -65,13 +55,9 @@ impl Glance {
     pub(crate) fn problems(&self) -> String {
         let problems = self.status["problems"].as_array().cloned().unwrap_or_default();
         let text = |row: &Json, name: &str| row[name].as_str().unwrap_or_default().to_owned();
-        let lines = problems
-            .iter()
-            .map(|row| format!("{} {}", text(row, "what"), text(row, "text")));
+        let lines = problems.iter().map(|row| format!("{} {}", text(row, "what"), text(row, "text")));
         let groups = self.status["attention"].as_array().cloned().unwrap_or_default();
-        let reasons = groups
-            .iter()
-            .map(|row| format!("{}: {}", text(row, "name"), text(row, "reason")));
+        let reasons = groups.iter().map(|row| format!("{}: {}", text(row, "name"), text(row, "reason")));
         let all: Vec<String> = lines.chain(reasons).collect();
         format!("{}: {}", text(&self.status, "health"), all.join("; "))
     }
@@ -82,11 +68,7 @@ pub(crate) fn look(node: SocketAddr) -> Option<Glance> {
     let mut client = Client::reach(node, PATIENCE).ok()?;
     let reply = client.try_call(&["CFG", "STATUS"]).ok()?;
     let status = serde_json::from_str(reply.text()).ok()?;
-    Some(Glance {
-        at: ms(),
-        node,
-        status: Arc::new(status),
-    })
+    Some(Glance { at: ms(), node, status: Arc::new(status) })
 }
 
 pub(crate) struct Clients {
@@ -136,11 +118,7 @@ impl Clients {
             clients.ledgers.push(ledger.clone());
             clients.crew.join(move || joined::write(ip, &ledger, &stop));
         }
-        let (nodes, glances, stop) = (
-            clients.nodes.clone(),
-            clients.glances.clone(),
-            clients.crew.stop.clone(),
-        );
+        let (nodes, glances, stop) = (clients.nodes.clone(), clients.glances.clone(), clients.crew.stop.clone());
         clients.crew.join(move || keep_looking(&nodes, &glances, &stop));
         let (pulse, stop) = (clients.pulse.clone(), clients.crew.stop.clone());
         clients.crew.join(move || pulse.run(&stop));

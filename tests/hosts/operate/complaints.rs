@@ -66,12 +66,7 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
     of_status
         .or_else(|| fleet.proxies.iter().find_map(|proxy| proxy.ring_complaint(fleet)))
         .or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
-        .or_else(|| {
-            fleet
-                .groups
-                .iter()
-                .find_map(|group| check_supervised(fleet, group).err())
-        })
+        .or_else(|| fleet.groups.iter().find_map(|group| check_supervised(fleet, group).err()))
 }
 
 /// Each instance under `cfgserver run` is ready, forwards to the primary, and presents the certificate that is in its file.
@@ -80,9 +75,7 @@ fn check_supervised(fleet: &Fleet, group: &Group) -> Result<(), String> {
         let (address, patience) = (member.address, member.host.site().patience);
         member.readiness()?;
         let forwarded = Forwarded::connect(address, &group.access, patience);
-        let reached = forwarded
-            .map_err(|error| format!("{address} does not forward: {error}"))?
-            .server;
+        let reached = forwarded.map_err(|error| format!("{address} does not forward: {error}"))?.server;
         if Some(reached) != fleet.published(&group.name) {
             return Err(format!("{address} forwards to {reached}, which is not the primary"));
         }
@@ -106,10 +99,7 @@ fn protection_complaint(node: &Node) -> Option<String> {
 
 /// A split that has not ended, and what it waits for.
 fn split_complaint(fleet: &Fleet) -> Option<String> {
-    let reply = fleet
-        .nodes
-        .iter()
-        .find_map(|node| operator::ask(node, &["CFG", "CHANGES", "JSON"]))?;
+    let reply = fleet.nodes.iter().find_map(|node| operator::ask(node, &["CFG", "CHANGES", "JSON"]))?;
     let changes: Json = serde_json::from_str(reply.text()).ok()?;
     let split = changes["splits"].as_array()?.first()?;
     Some(format!("a split has not ended: {split}"))

@@ -22,9 +22,8 @@ pub(crate) struct Deck {
 
 impl Deck {
     pub(crate) fn new(seed: u64, steps: Vec<&'static Step>) -> Self {
-        let mut left: Vec<[usize; 2]> = (0..steps.len())
-            .flat_map(|one| (0..=one).map(move |other| [one, other]))
-            .collect();
+        let mut left: Vec<[usize; 2]> =
+            (0..steps.len()).flat_map(|one| (0..=one).map(move |other| [one, other])).collect();
         let mut order = Chance::new(ORDER);
         let mut rounds = Vec::new();
         while !left.is_empty() {
@@ -33,12 +32,7 @@ impl Deck {
         }
         let share = seed.wrapping_mul(SPREAD) % (1 << 32);
         let first = (share * rounds.len() as u64) >> 32;
-        Self {
-            first: usize::try_from(first).unwrap_or(0),
-            steps,
-            rounds,
-            seed,
-        }
+        Self { first: usize::try_from(first).unwrap_or(0), steps, rounds, seed }
     }
 
     /// What decides everything in a round.

@@ -8,11 +8,8 @@ use super::releases::Release;
 use crate::regions::Region;
 
 /// Zones with the networks of their hosts, two in each.
-pub(crate) const ZONES: [(&str, u8, Region); 3] = [
-    ("a", 21, Region::East),
-    ("b", 22, Region::East),
-    ("c", 23, Region::West),
-];
+pub(crate) const ZONES: [(&str, u8, Region); 3] =
+    [("a", 21, Region::East), ("b", 22, Region::East), ("c", 23, Region::West)];
 /// Nodes and proxies by their numbers: the third node stands in neither region.
 pub(crate) const NODE_ZONES: [&str; 3] = ["a", "c", "d"];
 pub(crate) const PROXY_ZONES: [&str; 3] = ["b", "c", "b"];
@@ -77,39 +74,18 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
 
 pub(crate) const DESIGNS: [Design; 14] = [
     design("orders-1", Release::Redis6, 2),
-    Design {
-        has_names: true,
-        has_short_wait: true,
-        ..design("orders-2", Release::Redis7, 3)
-    },
-    Design {
-        has_names: true,
-        protects_writes: true,
-        ..design("orders-3", Release::Redis8, 2)
-    },
-    Design {
-        has_short_wait: true,
-        has_own_timings: true,
-        ..design("orders-4", Release::Valkey8, 3)
-    },
-    Design {
-        is_secret: true,
-        ..design("sessions-1", Release::Valkey9, 2)
-    },
+    Design { has_names: true, has_short_wait: true, ..design("orders-2", Release::Redis7, 3) },
+    Design { has_names: true, protects_writes: true, ..design("orders-3", Release::Redis8, 2) },
+    Design { has_short_wait: true, has_own_timings: true, ..design("orders-4", Release::Valkey8, 3) },
+    Design { is_secret: true, ..design("sessions-1", Release::Valkey9, 2) },
     Design {
         is_secret: true,
         protects_writes: true,
         has_own_timings: true,
         ..design("sessions-2", Release::Redis6, 3)
     },
-    Design {
-        is_secret: true,
-        ..design("sessions-3", Release::Redis7, 2)
-    },
-    Design {
-        has_tls: true,
-        ..design("ledger", Release::Redis7, 3)
-    },
+    Design { is_secret: true, ..design("sessions-3", Release::Redis7, 2) },
+    Design { has_tls: true, ..design("ledger", Release::Redis7, 3) },
     Design {
         is_secret: true,
         has_tls: true,
@@ -125,20 +101,9 @@ pub(crate) const DESIGNS: [Design; 14] = [
         is_supervised: true,
         ..design("stock", Release::Redis8, 3)
     },
-    Design {
-        has_log: true,
-        is_secret: true,
-        has_own_timings: true,
-        ..design("carts", Release::Valkey8, 2)
-    },
-    Design {
-        has_short_wait: true,
-        ..design("search", Release::Redis6, 3)
-    },
-    Design {
-        protects_writes: true,
-        ..design("sigma-s1", Release::Redis7, 3)
-    },
+    Design { has_log: true, is_secret: true, has_own_timings: true, ..design("carts", Release::Valkey8, 2) },
+    Design { has_short_wait: true, ..design("search", Release::Redis6, 3) },
+    Design { protects_writes: true, ..design("sigma-s1", Release::Redis7, 3) },
     design("sigma-s2", Release::Redis8, 2),
 ];
 

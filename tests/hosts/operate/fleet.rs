@@ -111,18 +111,8 @@ impl Fleet {
         fleet.nodes.iter_mut().for_each(|node| node.wait_ready());
         // The nodes are protected, so the first user is made on the host of one.
         let data = fleet.nodes[0].disk.data().display().to_string();
-        let words = [
-            "reset-password",
-            "--data-dir",
-            &data,
-            "--user",
-            USER,
-            "--password-file",
-            "password",
-        ];
-        wait_for("the operator has a login", FORMED, || {
-            (operator::run(&words).code == 0).then_some(())
-        });
+        let words = ["reset-password", "--data-dir", &data, "--user", USER, "--password-file", "password"];
+        wait_for("the operator has a login", FORMED, || (operator::run(&words).code == 0).then_some(()));
         wait_for("host names are turned on", FORMED, || {
             let words = ["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"];
             operator::ask(&fleet.nodes[0], &words).filter(Value::is_ok)
@@ -130,18 +120,14 @@ impl Fleet {
         fleet.command(&["changes", "resume"]);
         let protected = fleet.command(&["user", "protect-local"]);
         assert!(protected.code == 0, "{}", protected.said());
-        wait_for("cfgserver run has a login", FORMED, || {
-            supervision::create_user(&fleet.nodes[0])
-        });
+        wait_for("cfgserver run has a login", FORMED, || supervision::create_user(&fleet.nodes[0]));
         fleet.start_groups();
         fleet.start_keepers();
         fleet.write_first_file();
         // `run` creates its groups, and the fleet file takes them over.
         let servers = fleet.groups.iter().flat_map(|group| &group.members);
         for server in servers.filter(|server| server.is_supervised()) {
-            wait_for(&format!("{} is ready", server.name()), FORMED, || {
-                server.readiness().ok()
-            });
+            wait_for(&format!("{} is ready", server.name()), FORMED, || server.readiness().ok());
         }
         // On a busy machine some servers take long to reply, or to copy, and keepers to report.
         let mut done = fleet.apply(&[]);
@@ -151,11 +137,7 @@ impl Fleet {
                 done = fleet.apply(&[]);
             }
         }
-        assert!(
-            done.code == 0,
-            "the first fleet file cannot be applied: {}",
-            done.said()
-        );
+        assert!(done.code == 0, "the first fleet file cannot be applied: {}", done.said());
         for group in (0..fleet.groups.len()).filter(|group| design::has_writer(&fleet.groups[*group])) {
             let primary = fleet.primary(group).unwrap_or(0);
             fleet.groups[group].members[primary].call(&["EVAL", FIRST_KEYS, "0"]);
@@ -190,12 +172,7 @@ impl Fleet {
                 Server::new(host, port, design.release, &access, &self.programs, options)
             };
             let members = hosts.into_iter().map(member).collect();
-            self.groups.push(Group {
-                name: design.name.to_owned(),
-                access,
-                members,
-                options: options.to_owned(),
-            });
+            self.groups.push(Group { name: design.name.to_owned(), access, members, options: options.to_owned() });
         }
     }
 
@@ -225,14 +202,8 @@ impl Fleet {
     }
 
     fn write_first_file(&mut self) {
-        let nodes = NODE_ZONES
-            .iter()
-            .zip(&self.nodes)
-            .map(|(zone, node)| (*zone, node.host.ip));
-        let proxies = PROXY_ZONES
-            .iter()
-            .zip(1..)
-            .map(|(zone, number)| (*zone, super::proxies::ip(number)));
+        let nodes = NODE_ZONES.iter().zip(&self.nodes).map(|(zone, node)| (*zone, node.host.ip));
+        let proxies = PROXY_ZONES.iter().zip(1..).map(|(zone, number)| (*zone, super::proxies::ip(number)));
         let single: Vec<(&str, Ipv4Addr)> = nodes.chain(proxies).collect();
         for zone in ["a", "b", "c", "d"] {
             let networks = ZONES.iter().filter(|(name, ..)| *name == zone);
@@ -251,10 +222,7 @@ impl Fleet {
             // BDRP follows a server by itself only if its group is called `POOL-SERVER`.
             let server = |group: &str| group.trim_start_matches(&format!("{SPLIT_POOL}-")).to_owned();
             let servers = groups.map(|group| (server(&group.name), group.name.clone()));
-            let mut pool = PoolSection {
-                servers: servers.collect(),
-                ..PoolSection::default()
-            };
+            let mut pool = PoolSection { servers: servers.collect(), ..PoolSection::default() };
             let distribution = ("distribution".to_owned(), format!("\"{distribution}\""));
             pool.section.settings.extend([distribution]);
             self.file.pools.insert(name.to_owned(), pool);
@@ -293,9 +261,7 @@ impl Fleet {
     }
 
     pub(crate) fn launch_others(&mut self, host: Ipv4Addr) {
-        self.shards
-            .iter_mut()
-            .for_each(|shards| shards.launch(host, &self.programs));
+        self.shards.iter_mut().for_each(|shards| shards.launch(host, &self.programs));
         for server in self.joined.on_host(host) {
             if !server.process.is_running() {
                 server.launch(&self.programs);
@@ -476,11 +442,7 @@ impl Fleet {
 
     /// Hosts on which a group has a server.
     pub(crate) fn hosts_of(&self, group: usize) -> BTreeSet<Ipv4Addr> {
-        self.groups[group]
-            .members
-            .iter()
-            .map(|member| ip(member.address))
-            .collect()
+        self.groups[group].members.iter().map(|member| ip(member.address)).collect()
     }
 }
 
@@ -495,9 +457,7 @@ fn network_of(region: Region) -> u8 {
 }
 
 fn hosts() -> Vec<Host> {
-    let zones = ZONES
-        .iter()
-        .flat_map(|(zone, network, _)| (1..=2).map(move |number| (zone, *network, number)));
+    let zones = ZONES.iter().flat_map(|(zone, network, _)| (1..=2).map(move |number| (zone, *network, number)));
     let host =
         |(zone, network, number)| Host::new(&format!("host-{zone}{number}"), Ipv4Addr::new(10, 77, network, number));
     zones.map(host).collect()

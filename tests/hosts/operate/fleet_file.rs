@@ -78,14 +78,7 @@ impl FleetFile {
         }
         let instances = group.members.iter().map(|member| member.address).collect();
         let access = group.access.clone();
-        self.groups.insert(
-            group.name.clone(),
-            GroupSection {
-                instances,
-                access,
-                section,
-            },
-        );
+        self.groups.insert(group.name.clone(), GroupSection { instances, access, section });
     }
 
     pub(crate) fn text(&self) -> String {
@@ -96,9 +89,8 @@ impl FleetFile {
         put_section(&mut text, "defaults", "", &self.defaults);
         for (name, pool) in &self.pools {
             let servers = pool.servers.iter();
-            let servers: Vec<String> = servers
-                .map(|(server, group)| format!("  {{ name = \"{server}\", group = \"{group}\" }},\n"))
-                .collect();
+            let servers: Vec<String> =
+                servers.map(|(server, group)| format!("  {{ name = \"{server}\", group = \"{group}\" }},\n")).collect();
             let first = format!("servers = [\n{}]\n", servers.concat());
             put_section(&mut text, &format!("pools.{name}"), &first, &pool.section);
         }

@@ -94,30 +94,21 @@ impl Joined {
 
 /// Checks what the applications promise their users. `online` has the users whose last write is known to have held.
 fn check_applications(keys: &Contents, online: &BTreeMap<String, bool>) -> Result<(), String> {
-    if let Some((key, line)) = keys
-        .iter()
-        .find(|(key, line)| key.starts_with("limit:") && line.contains("until -1"))
-    {
+    if let Some((key, line)) = keys.iter().find(|(key, line)| key.starts_with("limit:") && line.contains("until -1")) {
         return Err(format!("the window of {key} never ends: {line}"));
     }
     let words = |key: &str| {
-        keys.get(key)
-            .and_then(|line| line.split_once(": "))
-            .map(|(_, words)| Vec::from_iter(words.split(' ')))
+        keys.get(key).and_then(|line| line.split_once(": ")).map(|(_, words)| Vec::from_iter(words.split(' ')))
     };
     // Both regions can find it missing, and then each adds its pair.
     if let Some(list) = words("top").filter(|list| list.chunks(2).any(|pair| pair.len() < 2 || pair[0] != pair[1])) {
         return Err(format!("the rebuilt list is {list:?}"));
     }
     let members = words("online").unwrap_or_default();
-    match online
-        .iter()
-        .find(|(user, is_online)| members.contains(&user.as_str()) != **is_online)
-    {
-        Some((user, is_online)) => Err(format!(
-            "{user} has {}, and online are {members:?}",
-            if *is_online { "come" } else { "left" }
-        )),
+    match online.iter().find(|(user, is_online)| members.contains(&user.as_str()) != **is_online) {
+        Some((user, is_online)) => {
+            Err(format!("{user} has {}, and online are {members:?}", if *is_online { "come" } else { "left" }))
+        }
         None => Ok(()),
     }
 }
@@ -162,12 +153,8 @@ pub(crate) fn equal_sum(fleet: &Fleet, online: &BTreeMap<String, bool>) -> Resul
     for server in 0..SERVERS.len() {
         let read = |pool: usize| {
             let name = group(pool, server);
-            let client = fleet
-                .published(&name)
-                .and_then(|primary| Client::reach(primary, PATIENCE).ok());
-            client
-                .and_then(|mut client| contents(&mut client))
-                .ok_or(format!("{name} cannot be read"))
+            let client = fleet.published(&name).and_then(|primary| Client::reach(primary, PATIENCE).ok());
+            client.and_then(|mut client| contents(&mut client)).ok_or(format!("{name} cannot be read"))
         };
         let (east, west) = (read(0)?, read(1)?);
         let differing = differences(&east, &west);
@@ -175,9 +162,7 @@ pub(crate) fn equal_sum(fleet: &Fleet, online: &BTreeMap<String, bool>) -> Resul
             return Err(format!("{} keys differ between the regions: {first}", differing.len()));
         }
         let counters = east.iter().filter(|(key, _)| key.starts_with("sum:"));
-        sum += counters
-            .filter_map(|(_, line)| line.rsplit(' ').next()?.parse::<u64>().ok())
-            .sum::<u64>();
+        sum += counters.filter_map(|(_, line)| line.rsplit(' ').next()?.parse::<u64>().ok()).sum::<u64>();
         all.extend(east);
     }
     check_applications(&all, online).map(|()| sum)
@@ -204,10 +189,7 @@ pub(crate) fn write(proxy: Ipv4Addr, ledger: &Ledger, stop: &Stop) {
         let mut increments = ledger.lock().unwrap();
         client = client.or_else(|| Client::reach((proxy, PROXY_PORT).into(), PATIENCE).ok());
         let Some(open) = &mut client else { continue };
-        let (user, is_online) = (
-            format!("{:x}{}", proxy.to_bits() % 4_096, number % USERS),
-            number % 3 > 0,
-        );
+        let (user, is_online) = (format!("{:x}{}", proxy.to_bits() % 4_096, number % USERS), number % 3 > 0);
         let reply = open
             .try_call(&Vec::from_iter(conflicting_write(number).split(' ')))
             .and_then(|_| open.try_call(&["EVAL", HIT, "1", &format!("limit:{}", number % 2)]))
@@ -215,9 +197,7 @@ pub(crate) fn write(proxy: Ipv4Addr, ledger: &Ledger, stop: &Stop) {
             .and_then(|_| {
                 increments.online.remove(&user);
                 let reply = open.try_call(&[if is_online { "SADD" } else { "SREM" }, "online", &user])?;
-                increments
-                    .online
-                    .extend((reply == Value::Integer(1)).then_some((user, is_online)));
+                increments.online.extend((reply == Value::Integer(1)).then_some((user, is_online)));
                 Ok(reply)
             })
             .and_then(|_| open.try_call(&["INCR", &format!("sum:{}", number % COUNTERS * 7_919)]));

@@ -15,10 +15,7 @@ pub(crate) struct Losses {
 }
 
 fn reports(fleet: &Fleet) -> Vec<Json> {
-    let reply = fleet
-        .nodes
-        .iter()
-        .find_map(|node| operator::ask(node, &["CFG", "LOST"]));
+    let reply = fleet.nodes.iter().find_map(|node| operator::ask(node, &["CFG", "LOST"]));
     let reports = reply.and_then(|reply| serde_json::from_str(reply.text()).ok());
     reports.unwrap_or_default()
 }
@@ -30,14 +27,12 @@ impl Losses {
             return None;
         }
         let new = reports(fleet).into_iter();
-        let new: Vec<Json> = new
-            .filter(|report| report["group"] == group && !self.known.contains(&report.to_string()))
-            .collect();
+        let new: Vec<Json> =
+            new.filter(|report| report["group"] == group && !self.known.contains(&report.to_string())).collect();
         let counted: u64 = new.iter().filter_map(|report| report["writes"].as_u64()).sum();
         // A keeper may lack the last moment.
-        let is_explained = new
-            .iter()
-            .any(|report| report["unknown"].is_string() || counted > 0 && report["at-least"] == true);
+        let is_explained =
+            new.iter().any(|report| report["unknown"].is_string() || counted > 0 && report["at-least"] == true);
         let is_counted = usize::try_from(counted).is_ok_and(|counted| counted >= lost);
         (!is_counted && !is_explained).then(|| {
             format!(

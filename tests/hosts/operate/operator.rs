@@ -67,30 +67,15 @@ impl Typed {
         let password = folder().join("password").display().to_string();
         let mut line: Vec<&str> = words.to_vec();
         let addresses = addresses.join(",");
-        line.extend([
-            "--node",
-            &addresses,
-            "--node-user",
-            USER,
-            "--node-password-file",
-            &password,
-        ]);
+        line.extend(["--node", &addresses, "--node-user", USER, "--node-password-file", &password]);
         Self::begin_alone(&line)
     }
 
     fn begin_alone(line: &[&str]) -> Self {
         let mut command = without_settings("timeout");
-        command
-            .args([ENDED_AFTER_S, BINARY])
-            .args(line)
-            .current_dir(folder())
-            .stdin(Stdio::null());
+        command.args([ENDED_AFTER_S, BINARY]).args(line).current_dir(folder()).stdin(Stdio::null());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        Self {
-            line: line.join(" "),
-            began: ms(),
-            child: child.unwrap_or_else(|error| panic!("{line:?}: {error}")),
-        }
+        Self { line: line.join(" "), began: ms(), child: child.unwrap_or_else(|error| panic!("{line:?}: {error}")) }
     }
 
     /// Waits for its end, and notes everything in the log.
@@ -101,11 +86,7 @@ impl Typed {
             output: String::from_utf8_lossy(&output.stdout).into_owned(),
             errors: String::from_utf8_lossy(&output.stderr).into_owned(),
         };
-        let mut log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(folder().join("log"))
-            .unwrap();
+        let mut log = OpenOptions::new().create(true).append(true).open(folder().join("log")).unwrap();
         let text = format!(
             "{} ms: cfgserver {}\n{}{}exit code {} at {} ms\n\n",
             self.began,
@@ -146,9 +127,7 @@ pub(crate) fn backup(nodes: &[Node], file: &Path) -> Result<(), String> {
     let mut command = Command::new(BINARY);
     let node = nodes[0].address().to_string();
     command.args(["backup", "--node", &node, "--node-user", USER, "--node-password-file"]);
-    command
-        .arg(folder().join("password"))
-        .stdout(File::create(file).unwrap());
+    command.arg(folder().join("password")).stdout(File::create(file).unwrap());
     let output = command.output().map_err(|error| error.to_string())?;
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(()) } else { Err(errors) }

@@ -20,10 +20,7 @@ pub(crate) struct ServerProcess {
 
 impl ServerProcess {
     pub(crate) fn new(supervision: Option<&Supervision>) -> Self {
-        Self {
-            service: Service::default(),
-            is_supervised: supervision.is_some(),
-        }
+        Self { service: Service::default(), is_supervised: supervision.is_some() }
     }
 
     pub(crate) fn start(&mut self, command: &mut Command, log: &Path) {

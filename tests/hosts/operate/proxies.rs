@@ -157,11 +157,7 @@ impl Proxy {
                 joined::PROXY_PORT
             );
         }
-        _ = write!(
-            text,
-            "{READ_POOL}-read:\n  listen: {}:{READ_PORT}\n  redis: true\n{options}",
-            self.host.ip
-        );
+        _ = write!(text, "{READ_POOL}-read:\n  listen: {}:{READ_PORT}\n  redis: true\n{options}", self.host.ip);
         text
     }
 
@@ -224,12 +220,7 @@ impl Proxy {
     /// The pools behind it.
     pub(crate) fn doors(&self, fleet: &Fleet) -> Vec<Door> {
         let doors = (0..).zip(fleet.file.pools.keys()).map(|(place, pool)| {
-            Door::new(
-                &self.host,
-                pool,
-                (self.host.ip, FIRST_PORT + place).into(),
-                fleet.password_of(pool),
-            )
+            Door::new(&self.host, pool, (self.host.ip, FIRST_PORT + place).into(), fleet.password_of(pool))
         });
         doors.collect()
     }
@@ -237,12 +228,7 @@ impl Proxy {
 
 impl Door {
     pub(super) fn new(host: &Host, pool: &str, address: SocketAddr, password: Option<String>) -> Self {
-        Self {
-            name: format!("{} for {pool}", host.name),
-            pool: pool.to_owned(),
-            address,
-            password,
-        }
+        Self { name: format!("{} for {pool}", host.name), pool: pool.to_owned(), address, password }
     }
 
     pub(crate) fn connect(&self) -> std::io::Result<Client> {

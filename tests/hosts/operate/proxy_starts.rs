@@ -26,10 +26,7 @@ impl Restarts {
         let starts = Vec::from_iter(starts.iter().map(|(agent, file)| (agent, ring(file))));
         let restarts = starts.windows(2).filter(|pair| pair[0].0 == pair[1].0);
         let (needless, for_rings): (Vec<_>, Vec<_>) = restarts.partition(|pair| pair[0].1 == pair[1].1);
-        Self {
-            for_rings: for_rings.len(),
-            needless: needless.len(),
-        }
+        Self { for_rings: for_rings.len(), needless: needless.len() }
     }
 }
 
@@ -37,17 +34,12 @@ impl Restarts {
 pub(crate) fn read(folder: &Path) -> Vec<(String, String)> {
     let log = fs::read_to_string(folder.join("starts.log")).unwrap();
     let starts = log.split("start by ").filter_map(|start| start.split_once('\n'));
-    starts
-        .map(|(agent, file)| (agent.to_owned(), file.to_owned()))
-        .collect()
+    starts.map(|(agent, file)| (agent.to_owned(), file.to_owned())).collect()
 }
 
 /// The names of a pool's servers in a file.
 pub(crate) fn server_names(file: &str, pool: &str) -> BTreeSet<String> {
-    let section = file
-        .lines()
-        .skip_while(|line| line.trim_end() != format!("{pool}:"))
-        .skip(1);
+    let section = file.lines().skip_while(|line| line.trim_end() != format!("{pool}:")).skip(1);
     let section = Vec::from_iter(section.take_while(|line| line.starts_with(' '))).join("\n");
     let names = ring(&section).into_iter().filter_map(|server| server.split_once(' '));
     names.map(|(_, name)| name.to_owned()).collect()

@@ -18,13 +18,7 @@ pub(crate) enum Release {
     Valkey9,
 }
 
-const ALL: [Release; 5] = [
-    Release::Redis6,
-    Release::Redis7,
-    Release::Redis8,
-    Release::Valkey8,
-    Release::Valkey9,
-];
+const ALL: [Release; 5] = [Release::Redis6, Release::Redis7, Release::Redis8, Release::Valkey8, Release::Valkey9];
 
 impl Release {
     /// The word that `scripts/lib/redis-server` knows it by; `None` for the one that Debian has.

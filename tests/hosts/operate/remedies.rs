@@ -50,9 +50,7 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
 /// Finishes an aborted change of password, once an instance has restarted and the status reports that the others accept more than it does.
 fn remove_old_passwords(run: &mut Run, complaint: &str) {
     for place in std::mem::take(&mut run.with_old_password) {
-        let Group {
-            name, members, access, ..
-        } = &run.fleet.groups[place];
+        let Group { name, members, access, .. } = &run.fleet.groups[place];
         let only_new = format!(">{}", access.password().unwrap());
         let removes = |member: &Server| {
             let reply = member.call(&["ACL", "SETUSER", "default", "resetpass", &only_new]);
@@ -72,11 +70,7 @@ fn attach_to_primary(run: &mut Run, complaint: &str) {
         let Some(replica) = complaint[..at].rsplit(' ').next().and_then(|word| word.parse().ok()) else {
             continue;
         };
-        let groups = run
-            .fleet
-            .groups
-            .iter()
-            .filter(|group| group.place_of(replica).is_some());
+        let groups = run.fleet.groups.iter().filter(|group| group.place_of(replica).is_some());
         let mut members = groups.flat_map(|group| &group.members);
         let primary = members.find(|member| member.fact("replication", "role").as_deref() == Some("master"));
         if let Some((primary, server)) = primary.map(|member| member.address).zip(run.fleet.server(replica)) {
@@ -120,9 +114,7 @@ fn end_futile_wait(fleet: &Fleet, group: usize, complaint: &str) {
 /// A group has lost all its data, and clients have written to its former primary since: the status leaves that to a person.
 fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
     let name = &fleet.groups[group].name;
-    let stray = complaint
-        .strip_prefix(&format!("{name}: "))
-        .and_then(|rest| rest.split_once(" is a master"));
+    let stray = complaint.strip_prefix(&format!("{name}: ")).and_then(|rest| rest.split_once(" is a master"));
     if let Some((address, _)) = stray.filter(|_| fleet.command(&["status", "--json"]).output.contains("\"only-keys\""))
     {
         fleet.command(&["failover", name, "--allow-old-data", "--to", address]);
@@ -132,10 +124,7 @@ fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
 /// A former primary starts with a snapshot from between a backup and its restore. No node knows that replication id any more, so it counts
 /// as a server of others, and the status has the command for an operator who knows better.
 fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
-    let Some((name, stray)) = complaint
-        .split_once(" is a master")
-        .and_then(|(both, _)| both.split_once(": "))
-    else {
+    let Some((name, stray)) = complaint.split_once(" is a master").and_then(|(both, _)| both.split_once(": ")) else {
         return;
     };
     let Ok(address) = stray.parse::<SocketAddr>() else {
@@ -195,9 +184,7 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
 fn with_details(fleet: &Fleet, complaint: &str) -> String {
     let named = complaint.split("cfgserver status ").skip(1);
     let names = named.filter_map(|rest| rest.split([';', ' ', '"', '|']).next());
-    let names: BTreeSet<&str> = names
-        .filter(|name| !name.is_empty() && !name.starts_with('-'))
-        .collect();
+    let names: BTreeSet<&str> = names.filter(|name| !name.is_empty() && !name.starts_with('-')).collect();
     if !names.is_empty() {
         // People read slowly.
         last(READING_MS);

@@ -166,11 +166,7 @@ impl Run {
     /// Does these steps, the next one in the middle of the one before.
     pub(crate) fn play(&mut self, number: u64, steps: &[&'static Step]) {
         let names: Vec<&str> = steps.iter().map(|step| step.name).collect();
-        println!(
-            "{number:>3} {:>7.1} s  {}",
-            ms() as f64 / 1e3,
-            names.join(", and amid it ")
-        );
+        println!("{number:>3} {:>7.1} s  {}", ms() as f64 / 1e3, names.join(", and amid it "));
         self.story.push(format!("{number} {}", names.join(", and amid it ")));
         self.is_alone = steps.len() == 1;
         let backup = operator::folder().join(format!("backup-{number}"));
@@ -260,12 +256,7 @@ impl Run {
         let done = typed.end();
         if done.code != 0 {
             let took_ms = ms() - began;
-            self.say(format!(
-                "{} ends with {} after {took_ms} ms: {}",
-                words.join(" "),
-                done.code,
-                done.last_words()
-            ));
+            self.say(format!("{} ends with {} after {took_ms} ms: {}", words.join(" "), done.code, done.last_words()));
         }
         done
     }

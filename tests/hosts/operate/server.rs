@@ -200,9 +200,7 @@ impl Server {
         if let Some(supervision) = &self.access.supervision {
             supervision.wrap(&mut command, self.address, &self.access);
         }
-        command
-            .arg(programs.of(self.release))
-            .arg(self.folder.join("redis.conf"));
+        command.arg(programs.of(self.release)).arg(self.folder.join("redis.conf"));
         self.process.start(&mut command, &self.log());
         self.launched_at = ms();
     }
@@ -218,11 +216,9 @@ impl Server {
     #[track_caller]
     pub(crate) fn start(&mut self, programs: &Programs) {
         self.launch(programs);
-        wait_for(
-            &format!("{} replies", self.name()),
-            self.host.site().start_limit,
-            || self.has_started().then_some(()),
-        );
+        wait_for(&format!("{} replies", self.name()), self.host.site().start_limit, || {
+            self.has_started().then_some(())
+        });
     }
 
     /// Whether a step may continue after a launch. `run` starts Redis only when the nodes name its role, and the step that this one
@@ -316,10 +312,7 @@ impl Server {
 
     /// The instance, or the keeper, that it follows.
     pub(crate) fn source(&self) -> Option<SocketAddr> {
-        let (host, port) = (
-            self.fact("replication", "master_host")?,
-            self.fact("replication", "master_port")?,
-        );
+        let (host, port) = (self.fact("replication", "master_host")?, self.fact("replication", "master_port")?);
         format!("{host}:{port}").parse().ok()
     }
 }

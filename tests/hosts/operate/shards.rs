@@ -24,11 +24,8 @@ const CLUSTERS: [(&str, u16); 2] = [("baskets", 7_101), ("tickets", 7_201)];
 const FIXED_KEYS: usize = 200;
 pub(crate) const TIMEOUT_MS: u64 = 3_000;
 /// The hosts of the first primary and of the replica of each shard, and its slots.
-const SHARDS: [([usize; 2], [&str; 2]); 3] = [
-    ([0, 3], ["0", "5460"]),
-    ([2, 5], ["5461", "10922"]),
-    ([4, 1], ["10923", "16383"]),
-];
+const SHARDS: [([usize; 2], [&str; 2]); 3] =
+    [([0, 3], ["0", "5460"]), ([2, 5], ["5461", "10922"]), ([4, 1], ["10923", "16383"])];
 const SPARE_HOSTS: [usize; 2] = [1, 4];
 /// A key of each shard.
 const KEYS: [&str; 3] = ["b", "c", "a"];
@@ -52,11 +49,7 @@ pub(crate) struct Shards {
 impl Shards {
     /// The seed decides whether the second one runs Redis, or Valkey with several databases.
     pub(crate) fn start_all(hosts: &[Host], programs: &Programs, seed: u64) -> Vec<Self> {
-        let newer = if seed.is_multiple_of(2) {
-            Release::Valkey9
-        } else {
-            Release::Redis8
-        };
+        let newer = if seed.is_multiple_of(2) { Release::Valkey9 } else { Release::Redis8 };
         let all = CLUSTERS.into_iter().zip([Release::Redis7, newer]);
         let all = Vec::from_iter(all.map(|(cluster, release)| Self::start(cluster, release, hosts, programs)));
         all[0].form();
@@ -89,10 +82,7 @@ impl Shards {
     }
 
     pub(crate) fn client(&self) -> ShardClient {
-        ShardClient {
-            known: self.known.clone(),
-            next: self.servers[0].address,
-        }
+        ShardClient { known: self.known.clone(), next: self.servers[0].address }
     }
 
     pub(crate) fn databases(&self) -> &'static [&'static str] {
@@ -108,9 +98,7 @@ impl Shards {
             let info = server.call(&["CLUSTER", "INFO"]);
             info.is_some_and(|info| info.text().contains("cluster_known_nodes:1\r"))
         };
-        (2..self.servers.len())
-            .filter(|at| is_alone(&self.servers[*at]))
-            .collect()
+        (2..self.servers.len()).filter(|at| is_alone(&self.servers[*at])).collect()
     }
 
     fn form(&self) {
@@ -118,12 +106,7 @@ impl Shards {
         for (number, server) in nodes.iter().enumerate() {
             server.call(&["CLUSTER", "SET-CONFIG-EPOCH", &(number + 1).to_string()]);
             for other in &nodes[..number] {
-                server.call(&[
-                    "CLUSTER",
-                    "MEET",
-                    &other.ip().to_string(),
-                    &other.address.port().to_string(),
-                ]);
+                server.call(&["CLUSTER", "MEET", &other.ip().to_string(), &other.address.port().to_string()]);
             }
         }
         for (pair, (_, [first, last])) in nodes.chunks(2).zip(SHARDS) {
@@ -140,11 +123,8 @@ impl Shards {
         let [seeds, spares] = [&self.servers[..2], &self.servers]
             .map(|some| quoted(some.iter().map(|server| server.address.to_string())));
         let Self { name, wanted, .. } = self;
-        let settings = String::from_iter(
-            self.settings
-                .iter()
-                .map(|(setting, value)| format!("redis.{setting} = \"{value}\"\n")),
-        );
+        let settings =
+            String::from_iter(self.settings.iter().map(|(setting, value)| format!("redis.{setting} = \"{value}\"\n")));
         format!(
             "[redis-clusters.{name}]\nseeds = {seeds}\nspares = {spares}\nreplace-after = \"15s\"\nshards = {wanted}\nreplicas = 1\n{settings}"
         )
@@ -170,9 +150,7 @@ impl Shards {
     /// The places of the replicas that are in sync.
     pub(crate) fn replicas(&self) -> Vec<usize> {
         let is_copy = |server: &Server| server.fact("replication", "master_link_status").as_deref() == Some("up");
-        (0..self.servers.len())
-            .filter(|at| is_copy(&self.servers[*at]))
-            .collect()
+        (0..self.servers.len()).filter(|at| is_copy(&self.servers[*at])).collect()
     }
 
     /// The places of the primaries of those.
@@ -186,11 +164,7 @@ impl Shards {
     pub(crate) fn complaint(&self) -> Option<String> {
         let primaries = self.primaries().len();
         let short = (primaries != self.wanted).then(|| format!("{primaries} shards have a replica in sync"));
-        let complaint = short.or_else(|| {
-            self.databases()
-                .iter()
-                .find_map(|database| self.misplaced_keys(database))
-        });
+        let complaint = short.or_else(|| self.databases().iter().find_map(|database| self.misplaced_keys(database)));
         self.has_fixed_keys.fetch_or(complaint.is_none(), Ordering::Relaxed);
         complaint.map(|complaint| format!("{}: {complaint}", self.name))
     }
@@ -209,24 +183,14 @@ impl Shards {
             }
             held.insert(primary.address, keys_of(primary));
         }
-        let (all, different) = (
-            held.values().flatten().count(),
-            BTreeSet::from_iter(held.values().flatten()).len(),
-        );
+        let (all, different) = (held.values().flatten().count(), BTreeSet::from_iter(held.values().flatten()).len());
         if (all, different) != (FIXED_KEYS, FIXED_KEYS) {
-            return Some(format!(
-                "database {database} has {different} of {FIXED_KEYS} keys, in {all} copies"
-            ));
+            return Some(format!("database {database} has {different} of {FIXED_KEYS} keys, in {all} copies"));
         }
         let mut replicas = self.replicas().into_iter().map(|at| &self.servers[at]);
         let differing =
             replicas.find(|replica| replica.source().and_then(|source| held.get(&source)) != Some(&keys_of(replica)));
-        differing.map(|replica| {
-            format!(
-                "{} has other keys in database {database} than its primary",
-                replica.name()
-            )
-        })
+        differing.map(|replica| format!("{} has other keys in database {database} than its primary", replica.name()))
     }
 
     /// The acknowledged writes that it lacks; `None` if it cannot be read.
@@ -235,12 +199,7 @@ impl Shards {
         let low = writes.first().map_or(0, |write| write.number).to_string();
         for key in KEYS {
             let (_, numbers) = client.call(&["ZRANGEBYSCORE", key, &low, "+inf"]).ok()?;
-            found.extend(
-                numbers
-                    .items()
-                    .iter()
-                    .filter_map(|number| number.text().parse::<u32>().ok()),
-            );
+            found.extend(numbers.items().iter().filter_map(|number| number.text().parse::<u32>().ok()));
         }
         let done = writes.iter().filter(|write| write.outcome.is_done());
         Some(done.filter(|write| !found.contains(&write.number)).copied().collect())
@@ -248,11 +207,7 @@ impl Shards {
 }
 
 fn empty_server(host: &Host, port: u16, release: Release, programs: &Programs) -> Server {
-    let databases = if release == Release::Valkey9 {
-        "cluster-databases 4\n"
-    } else {
-        ""
-    };
+    let databases = if release == Release::Valkey9 { "cluster-databases 4\n" } else { "" };
     let options = format!(
         "cluster-enabled yes\ncluster-node-timeout {TIMEOUT_MS}\ncluster-allow-replica-migration no\nappendonly yes\n\
          repl-diskless-sync-delay 0\n{databases}"

@@ -34,22 +34,12 @@ pub(crate) struct Step {
 
 const fn planned(name: &'static str, moments: u64, run: fn(&mut Run)) -> Step {
     let kind = Kind::Planned;
-    Step {
-        name,
-        kind,
-        moments,
-        run,
-    }
+    Step { name, kind, moments, run }
 }
 
 const fn accident(name: &'static str, moments: u64, run: fn(&mut Run)) -> Step {
     let kind = Kind::Accident;
-    Step {
-        name,
-        kind,
-        moments,
-        run,
-    }
+    Step { name, kind, moments, run }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Step> {

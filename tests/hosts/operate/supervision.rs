@@ -71,9 +71,7 @@ impl Supervision {
 pub(crate) fn create_user(node: &Node) -> Option<()> {
     operator::write_secret(PASSWORD_FILE, PASSWORD);
     let request = format!("ACL SETUSER {USER} on >{PASSWORD} {RIGHTS}");
-    operator::ask(node, &Vec::from_iter(request.split(' ')))?
-        .is_ok()
-        .then_some(())
+    operator::ask(node, &Vec::from_iter(request.split(' ')))?.is_ok().then_some(())
 }
 
 /// Succeeds if the instance's `/ready` returns 200. The error is the body of another response, or why there was none.

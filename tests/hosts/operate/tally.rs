@@ -41,15 +41,12 @@ impl Tally {
     pub(crate) fn report(mut self, path: &Path, kinds: &[&str]) {
         let counts = path.with_extension("json");
         let known = fs::read(&counts).ok();
-        let known: Tally = known
-            .and_then(|text| serde_json::from_slice(&text).ok())
-            .unwrap_or_default();
+        let known: Tally = known.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
         self.seeds.splice(0..0, known.seeds);
         self.seconds += known.seconds;
         self.violations += known.violations;
         for (mine, old) in [(&mut self.steps, known.steps), (&mut self.pairs, known.pairs)] {
-            old.into_iter()
-                .for_each(|(name, count)| *mine.entry(name).or_default() += count);
+            old.into_iter().for_each(|(name, count)| *mine.entry(name).or_default() += count);
         }
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder).unwrap();
@@ -61,19 +58,11 @@ impl Tally {
     /// The counts of this run, and what is missing in all.
     pub(crate) fn text(&self, kinds: &[&str]) -> String {
         let count = |counts: &BTreeMap<String, u64>, name: &str| counts.get(name).copied().unwrap_or(0);
-        let steps: Vec<String> = kinds
-            .iter()
-            .map(|kind| format!("| {kind} | {} |", count(&self.steps, kind)))
-            .collect();
-        let all = kinds
-            .iter()
-            .enumerate()
-            .flat_map(|(place, one)| kinds[..place].iter().map(|other| pair(one, other)));
+        let steps: Vec<String> =
+            kinds.iter().map(|kind| format!("| {kind} | {} |", count(&self.steps, kind))).collect();
+        let all = kinds.iter().enumerate().flat_map(|(place, one)| kinds[..place].iter().map(|other| pair(one, other)));
         let (met, never): (Vec<String>, Vec<String>) = all.partition(|pair| count(&self.pairs, pair) > 0);
-        let met: Vec<String> = met
-            .iter()
-            .map(|pair| format!("| {pair} | {} |", count(&self.pairs, pair)))
-            .collect();
+        let met: Vec<String> = met.iter().map(|pair| format!("| {pair} | {} |", count(&self.pairs, pair))).collect();
         let seeds: Vec<String> = self.seeds.iter().map(u64::to_string).collect();
         format!(
             "# Operators at work\n\n{} minutes, {} violations; seeds {}\n\n| step | times |\n|---|---|\n{}\n\n{} of {} pairs were under way \
@@ -85,11 +74,7 @@ impl Tally {
             met.len(),
             met.len() + never.len(),
             met.join("\n"),
-            if never.is_empty() {
-                "none".to_owned()
-            } else {
-                never.join(", ")
-            }
+            if never.is_empty() { "none".to_owned() } else { never.join(", ") }
         )
     }
 

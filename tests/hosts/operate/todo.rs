@@ -52,9 +52,7 @@ impl Todo {
             let Some(server) = fleet.server(*address) else {
                 return false;
             };
-            let is_set = server
-                .call(&["CONFIG", "SET", name, value])
-                .is_some_and(|reply| reply.is_ok());
+            let is_set = server.call(&["CONFIG", "SET", name, value]).is_some_and(|reply| reply.is_ok());
             // An order to the instance may have written the former value into its file.
             server.call(&["CONFIG", "REWRITE"]);
             !is_set
@@ -112,9 +110,7 @@ pub(crate) fn finish(run: &mut Run) {
 fn next_refusal(run: &mut Run) -> String {
     run.todo.set_back(&mut run.fleet);
     let left = run.todo.settings.first();
-    let mut refusal = left.map_or_else(String::new, |(address, name, _)| {
-        format!("{address} does not take {name}")
-    });
+    let mut refusal = left.map_or_else(String::new, |(address, name, _)| format!("{address} does not take {name}"));
     let commands = std::mem::take(&mut run.todo.commands);
     for words in commands {
         let line: Vec<&str> = words.iter().map(String::as_str).collect();

@@ -41,10 +41,7 @@ impl Pages {
         self.writes.get(end).filter(|next| !next.outcome.is_done())?;
         // Before its first write, a new group may not exist yet.
         self.writes[..end].iter().find(|write| write.outcome.is_done())?;
-        let failed = self.writes[..end]
-            .iter()
-            .rev()
-            .take_while(|write| !write.outcome.is_done());
+        let failed = self.writes[..end].iter().rev().take_while(|write| !write.outcome.is_done());
         failed.last().map(|write| write.at)
     }
 
@@ -56,10 +53,7 @@ impl Pages {
         later.find(|write| !write.outcome.is_done())?;
         // Before its first write, a new pool may not exist yet.
         let first = self.writes[..end].iter().position(|write| write.outcome.is_done())?;
-        let failed = self.writes[first..end]
-            .iter()
-            .rev()
-            .filter(|write| !write.outcome.is_done());
+        let failed = self.writes[first..end].iter().rev().filter(|write| !write.outcome.is_done());
         let mut since = at;
         for write in failed {
             if write.at + gap_ms < since {
@@ -87,12 +81,7 @@ impl Book {
     pub(crate) fn note(&self, number: u32, to: SocketAddr, outcome: Outcome, error: String) {
         let mut pages = self.0.lock().unwrap();
         let at = ms();
-        pages.writes.push(Write {
-            number,
-            at,
-            to,
-            outcome,
-        });
+        pages.writes.push(Write { number, at, to, outcome });
         if !error.is_empty() {
             pages.error = error;
         }

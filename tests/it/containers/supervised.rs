@@ -22,20 +22,12 @@ fn a_rolling_restart_loses_no_write_of_a_plain_client() {
     let mut client = pods.forwarded(2);
     assert!(client.call(&["SET", "before", "1"]).is_ok());
     pods.signal(0, "TERM");
-    wait_until("it has handed over", FAILOVER, || {
-        pods.log(0).contains("handed over") && pods.primary() != Some(0)
-    });
+    wait_until("it has handed over", FAILOVER, || pods.log(0).contains("handed over") && pods.primary() != Some(0));
     assert_eq!(pods.exit_code(0), Some(0));
-    assert!(
-        client.try_call(&["PING"]).is_err(),
-        "a switch closes forwarded connections"
-    );
+    assert!(client.try_call(&["PING"]).is_err(), "a switch closes forwarded connections");
     assert!(pods.forwarded(2).call(&["SET", "after", "1"]).is_ok());
     let file = std::fs::read_to_string(pods.folder(0).join("redis.conf")).unwrap();
-    assert!(
-        file.contains("replicaof") && !file.contains("replica-priority 0"),
-        "{file}"
-    );
+    assert!(file.contains("replicaof") && !file.contains("replica-priority 0"), "{file}");
     pods.start(0);
     pods.wait_ready();
     assert_eq!(pods.direct(0).call(&["DBSIZE"]), Value::Integer(3));
@@ -122,9 +114,7 @@ fn forwarding_continues_without_nodes_and_new_nodes_adopt_the_running_primary() 
     pods.signal(1, "STOP");
     std::fs::remove_dir_all(&pods.node.folder).unwrap();
     pods.node.start();
-    wait_until("the running primary is registered", FAILOVER, || {
-        pods.primary() == Some(1)
-    });
+    wait_until("the running primary is registered", FAILOVER, || pods.primary() == Some(1));
     pods.signal(1, "CONT");
     pods.wait_ready();
     assert_eq!(pods.primary(), Some(1));
@@ -136,11 +126,7 @@ fn a_removed_replica_is_forgotten_once_its_name_is_gone() {
     let Some(mut pods) = Pods::running(3) else { return };
     let replicas = |pods: &Pods| pods.node.call(&["SENTINEL", "REPLICAS", "shop"]).items().to_vec();
     pods.kill(2);
-    let is_down = |pods: &Pods| {
-        replicas(pods)
-            .iter()
-            .any(|one| one.field("flags").unwrap().contains("s_down"))
-    };
+    let is_down = |pods: &Pods| replicas(pods).iter().any(|one| one.field("flags").unwrap().contains("s_down"));
     wait_until("it is down", SOON, || is_down(&pods));
     holds_for("a replica with a name stays", A_WHILE, || replicas(&pods).len() == 2);
     pods.remove_last_name();
@@ -152,19 +138,14 @@ fn mistakes_give_one_message_and_start_no_redis() {
     let Some(mut pods) = Pods::running(1) else { return };
     let wrong = pods.lab.secret("wrong", "not the password");
     for (options, reason) in [
-        (
-            ["--node-password-file", &wrong],
-            "rejected user default or its password",
-        ),
+        (["--node-password-file", &wrong], "rejected user default or its password"),
         (["--auth-pass-file", &wrong], "rejects this instance's password"),
         (["--name", "nowhere.invalid"], "nowhere.invalid, does not resolve"),
     ] {
         let pod = pods.add();
         pods.start_with(pod, &options, &[]);
         pods.wait_for_reason(pod, reason);
-        holds_for("it only waits", A_WHILE / 4, || {
-            pods.log(pod).matches(reason).count() == 1
-        });
+        holds_for("it only waits", A_WHILE / 4, || pods.log(pod).matches(reason).count() == 1);
         assert!(!pods.log(pod).contains("starting Redis"), "{}", pods.log(pod));
         assert_eq!(pods.stop(pod), Some(0));
     }
@@ -214,17 +195,8 @@ fn nodes_with_the_same_options_bootstrap_with_their_first_password() {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", lab.port()));
     let start = |address: &String, password: &str| {
         let mut command = cfgserver();
-        command.args([
-            "serve",
-            "--peers",
-            &addresses.join(","),
-            "--listen",
-            address,
-            "--data-dir",
-        ]);
-        command
-            .arg(lab.folder().join(address))
-            .env("CFGSERVER_INITIAL_PASSWORD", password);
+        command.args(["serve", "--peers", &addresses.join(","), "--listen", address, "--data-dir"]);
+        command.arg(lab.folder().join(address)).env("CFGSERVER_INITIAL_PASSWORD", password);
         Process::start(&mut command, &lab.folder().join("nodes.log"))
     };
     let call = |address: &String, password: Option<&str>| {
@@ -245,11 +217,6 @@ fn nodes_with_the_same_options_bootstrap_with_their_first_password() {
     let works = |password| call(&addresses[2], Some(password)).is_some_and(|reply| !reply.is_error());
     wait_until("the first password still works", SOON, || works(NODE_PASSWORD));
     assert!(!works("another"));
-    let (code, text) = shown(
-        &cfgserver()
-            .args(["check-config", "--peers", &addresses.join(",")])
-            .output()
-            .unwrap(),
-    );
+    let (code, text) = shown(&cfgserver().args(["check-config", "--peers", &addresses.join(",")]).output().unwrap());
     assert!(code == 1 && text.contains("cannot tell which of the peers"), "{text}");
 }

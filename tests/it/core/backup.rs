@@ -9,16 +9,7 @@ use std::process::Stdio;
 use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, NodeOptions, SOON, cfgserver, shown, wait_until};
 
 fn monitor(node: &Node, name: &str, port: &str) {
-    let answer = node.call(&[
-        "CFG",
-        "MONITOR",
-        name,
-        "127.0.0.1",
-        port,
-        "2",
-        "auth-pass",
-        "open sesame",
-    ]);
+    let answer = node.call(&["CFG", "MONITOR", name, "127.0.0.1", port, "2", "auth-pass", "open sesame"]);
     assert!(answer.is_ok(), "{answer}");
 }
 
@@ -35,12 +26,7 @@ pub(crate) fn back_up(node: &Node, file: &Path, options: &[&str]) {
 
 pub(crate) fn restore(file: &Path, folder: &Path, options: &[&str]) -> (i32, String) {
     let mut command = cfgserver();
-    command
-        .arg("restore")
-        .arg(file)
-        .arg("--data-dir")
-        .arg(folder)
-        .args(options);
+    command.arg("restore").arg(file).arg("--data-dir").arg(folder).args(options);
     shown(&command.output().unwrap())
 }
 
@@ -53,11 +39,7 @@ fn version_of(node: &Node, group: &str) -> u64 {
 fn newcomer(world: &Lab, id: u64, known: &Node) -> Node {
     let mut node = Node::new(
         world,
-        NodeOptions {
-            id,
-            port: world.port(),
-            words: vec!["--join".to_owned(), format!("127.0.0.1:{}", known.port)],
-        },
+        NodeOptions { id, port: world.port(), words: vec!["--join".to_owned(), format!("127.0.0.1:{}", known.port)] },
     );
     node.start();
     let address = format!("127.0.0.1:{}", node.port);
@@ -79,10 +61,7 @@ fn a_backup_is_restored_into_a_cluster_that_goes_on_from_there() {
     let file = world.folder().join("cluster.backup");
     back_up(&cluster.nodes[1], &file, &[]);
     monitor(&cluster.nodes[0], "later", "12");
-    let (version, id) = (
-        version_of(&cluster.nodes[0], "later"),
-        cluster.nodes[0].info("cluster_id"),
-    );
+    let (version, id) = (version_of(&cluster.nodes[0], "later"), cluster.nodes[0].info("cluster_id"));
     cluster.nodes.iter_mut().for_each(Node::kill);
 
     let mut node = cluster.nodes.remove(1);
@@ -96,10 +75,7 @@ fn a_backup_is_restored_into_a_cluster_that_goes_on_from_there() {
     node.start();
     node.wait_ready();
     assert_eq!((node.primary_of("alpha"), node.primary_of("later")), (11, 0));
-    assert!(
-        version_of(&node, "alpha") > version,
-        "agents keep what they have under a higher version"
-    );
+    assert!(version_of(&node, "alpha") > version, "agents keep what they have under a higher version");
     assert_eq!(node.info("cluster_id"), id);
     let changes = node.call(&["CFG", "CHANGES", "JSON"]);
     assert!(changes.text().contains("\"planned-work\":\"paused\""), "{changes}");
@@ -112,17 +88,11 @@ fn a_backup_is_restored_into_a_cluster_that_goes_on_from_there() {
     node.kill();
     node.start();
     node.wait_ready();
-    wait_until("the restarted cluster takes changes", FAILOVER, || {
-        node.call(&["SENTINEL", "REMOVE", "new"]).is_ok()
-    });
+    wait_until("the restarted cluster takes changes", FAILOVER, || node.call(&["SENTINEL", "REMOVE", "new"]).is_ok());
 
     let former = &mut cluster.nodes[0];
     former.start();
-    assert_eq!(
-        former.wait_ended(FAILOVER).code(),
-        Some(1),
-        "it was a node of the former cluster"
-    );
+    assert_eq!(former.wait_ended(FAILOVER).code(), Some(1), "it was a node of the former cluster");
 }
 
 #[test]
@@ -131,20 +101,13 @@ fn a_file_or_folder_that_cannot_be_used_is_refused_and_stays_as_it_is() {
     let mut node = Node::alone(&world);
     monitor(&node, "alpha", "11");
     let (plain, sealed) = (world.folder().join("plain"), world.folder().join("sealed"));
-    let (key, other) = (
-        world.secret("backup.key", "0123456789abcdef\n"),
-        world.secret("other.key", "fedcba9876543210"),
-    );
+    let (key, other) =
+        (world.secret("backup.key", "0123456789abcdef\n"), world.secret("other.key", "fedcba9876543210"));
     back_up(&node, &plain, &[]);
     back_up(&node, &sealed, &["--key-file", &key]);
     let content = fs::read(&plain).unwrap();
     assert!(content.windows(11).any(|part| part == b"open sesame"));
-    assert!(
-        !fs::read(&sealed)
-            .unwrap()
-            .windows(11)
-            .any(|part| part == b"open sesame")
-    );
+    assert!(!fs::read(&sealed).unwrap().windows(11).any(|part| part == b"open sesame"));
 
     let folder = world.folder().join("restored");
     let refused = |file: &PathBuf, options: &[&str], why: &str| {
@@ -172,19 +135,11 @@ fn a_file_or_folder_that_cannot_be_used_is_refused_and_stays_as_it_is() {
     let (code, text) = restore(&sealed, &folder, &["--key-file", &key]);
     assert_eq!(code, 0, "{text}");
     fs::write(folder.join("CFGSERVER.unfinished"), "").unwrap();
-    let options = [
-        "serve",
-        "--listen",
-        &format!("127.0.0.1:{}", world.port()),
-        "--data-dir",
-    ];
+    let options = ["serve", "--listen", &format!("127.0.0.1:{}", world.port()), "--data-dir"];
     let started = cfgserver().args(options).arg(&folder).output().unwrap();
     let (code, text) = shown(&started);
     assert_eq!(code, 1, "{text}");
-    assert!(
-        text.contains("is incomplete because a restore was interrupted"),
-        "{text}"
-    );
+    assert!(text.contains("is incomplete because a restore was interrupted"), "{text}");
 }
 
 #[test]
@@ -198,11 +153,7 @@ fn the_last_node_goes_on_alone_with_all_that_it_knows() {
     let left = &mut cluster.nodes[0];
     let recover = |answer: &[&str]| {
         let folder = left.folder().to_owned();
-        let output = cfgserver()
-            .args(["recover", "--data-dir"])
-            .arg(folder)
-            .args(answer)
-            .output();
+        let output = cfgserver().args(["recover", "--data-dir"]).arg(folder).args(answer).output();
         shown(&output.unwrap())
     };
     let (code, text) = recover(&[]);
@@ -244,9 +195,7 @@ fn a_node_gets_another_address_and_stays_a_member() {
         node.call(&["CFG", "NODE", "MOVE", &id, &address]).is_ok()
     });
     monitor(&cluster.nodes[leader], "beta", "12");
-    wait_until("it gets what is new", FAILOVER, || {
-        cluster.nodes[follower].primary_of("beta") == 12
-    });
+    wait_until("it gets what is new", FAILOVER, || cluster.nodes[follower].primary_of("beta") == 12);
 }
 
 #[test]

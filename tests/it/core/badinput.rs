@@ -50,10 +50,7 @@ fn refused(node: &Node, cases: &[(&str, &str)]) {
         let words: Vec<&str> = request.split(' ').collect();
         let answer = client.call(&words);
         assert!(answer.is_error(), "{request}: {answer}");
-        assert!(
-            answer.text().starts_with(error),
-            "{request}: '{answer}' is not '{error}'"
-        );
+        assert!(answer.text().starts_with(error), "{request}: '{answer}' is not '{error}'");
     }
     assert_eq!(client.call(&["PING"]).text(), "PONG", "the connection lives on");
     assert_eq!(facts(node), before);
@@ -66,38 +63,17 @@ fn a_request_of_the_wrong_shape_is_told_its_shape() {
     refused(
         &node,
         &[
-            (
-                "NOSUCH a b",
-                "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' ",
-            ),
+            ("NOSUCH a b", "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "),
             ("GET key", "ERR unknown command 'GET'"),
             ("PING a b", "ERR wrong number of arguments for 'ping' command"),
             ("SENTINEL", "ERR wrong number of arguments for 'sentinel' command"),
             ("SENTINEL NOSUCH", "ERR unknown subcommand 'NOSUCH'. Try SENTINEL HELP."),
-            (
-                "SENTINEL MASTER",
-                "ERR wrong number of arguments for 'sentinel|master' command",
-            ),
-            (
-                "SENTINEL MASTER a b",
-                "ERR wrong number of arguments for 'sentinel|master' command",
-            ),
-            (
-                "SENTINEL MYID a",
-                "ERR wrong number of arguments for 'sentinel|myid' command",
-            ),
-            (
-                "SENTINEL SET alpha",
-                "ERR wrong number of arguments for 'sentinel|set' command",
-            ),
-            (
-                "SENTINEL SET alpha quorum",
-                "ERR wrong number of arguments for 'sentinel|set' command",
-            ),
-            (
-                "SENTINEL MONITOR a b c",
-                "ERR wrong number of arguments for 'sentinel|monitor' command",
-            ),
+            ("SENTINEL MASTER", "ERR wrong number of arguments for 'sentinel|master' command"),
+            ("SENTINEL MASTER a b", "ERR wrong number of arguments for 'sentinel|master' command"),
+            ("SENTINEL MYID a", "ERR wrong number of arguments for 'sentinel|myid' command"),
+            ("SENTINEL SET alpha", "ERR wrong number of arguments for 'sentinel|set' command"),
+            ("SENTINEL SET alpha quorum", "ERR wrong number of arguments for 'sentinel|set' command"),
+            ("SENTINEL MONITOR a b c", "ERR wrong number of arguments for 'sentinel|monitor' command"),
             ("SENTINEL MASTER nosuch", "ERR No such master with that name"),
             ("SENTINEL REPLICAS nosuch", "ERR No such master with that name"),
             ("SENTINEL FAILOVER nosuch", "ERR No such master with that name"),
@@ -108,10 +84,7 @@ fn a_request_of_the_wrong_shape_is_told_its_shape() {
             ("HELLO 4", "NOPROTO unsupported protocol version"),
             ("HELLO x", "ERR Protocol version is not an integer or out of range"),
             ("HELLO 3 NOSUCH", "ERR Syntax error in HELLO option 'NOSUCH'"),
-            (
-                "AUTH secret",
-                "ERR AUTH <password> called without any password configured",
-            ),
+            ("AUTH secret", "ERR AUTH <password> called without any password configured"),
             ("CLIENT SETINFO nosuch x", "ERR Unrecognized option 'nosuch'"),
         ],
     );
@@ -125,24 +98,12 @@ fn a_monitor_that_cannot_be_is_refused() {
         &node,
         &[
             ("SENTINEL MONITOR beta 127.0.0.1 12 x", "ERR Invalid quorum"),
-            (
-                "SENTINEL MONITOR beta 127.0.0.1 12 0",
-                "ERR Quorum must be 1 or greater.",
-            ),
-            (
-                "SENTINEL MONITOR beta 127.0.0.1 12 -1",
-                "ERR Quorum must be 1 or greater.",
-            ),
+            ("SENTINEL MONITOR beta 127.0.0.1 12 0", "ERR Quorum must be 1 or greater."),
+            ("SENTINEL MONITOR beta 127.0.0.1 12 -1", "ERR Quorum must be 1 or greater."),
             ("SENTINEL MONITOR beta 127.0.0.1 x 1", "ERR Invalid port"),
             ("SENTINEL MONITOR beta 127.0.0.1 70000 1", "ERR Invalid port number."),
-            (
-                "SENTINEL MONITOR beta 1.2.3.4.5 12 1",
-                "ERR Invalid IP address or hostname specified",
-            ),
-            (
-                "SENTINEL MONITOR beta 127.0.0.1 11 1",
-                "ERR Address already belongs to group 'alpha'.",
-            ),
+            ("SENTINEL MONITOR beta 1.2.3.4.5 12 1", "ERR Invalid IP address or hostname specified"),
+            ("SENTINEL MONITOR beta 127.0.0.1 11 1", "ERR Address already belongs to group 'alpha'."),
             ("SENTINEL MONITOR alpha 127.0.0.1 12 1", "ERR Duplicate master name."),
             ("SENTINEL MONITOR be,ta 127.0.0.1 12 1", INVALID_NAME),
         ],
@@ -180,18 +141,9 @@ fn a_set_with_one_bad_option_sets_nothing() {
                 "SENTINEL SET alpha quorum 2 down-after-milliseconds 0",
                 "ERR Invalid argument '0' for SENTINEL SET 'down-after-milliseconds'",
             ),
-            (
-                "SENTINEL SET alpha quorum 0",
-                "ERR Invalid argument '0' for SENTINEL SET 'quorum'",
-            ),
-            (
-                "SENTINEL SET alpha quorum x",
-                "ERR Invalid argument 'x' for SENTINEL SET 'quorum'",
-            ),
-            (
-                "SENTINEL SET alpha parallel-syncs -1",
-                "ERR Invalid argument '-1' for SENTINEL SET 'parallel-syncs'",
-            ),
+            ("SENTINEL SET alpha quorum 0", "ERR Invalid argument '0' for SENTINEL SET 'quorum'"),
+            ("SENTINEL SET alpha quorum x", "ERR Invalid argument 'x' for SENTINEL SET 'quorum'"),
+            ("SENTINEL SET alpha parallel-syncs -1", "ERR Invalid argument '-1' for SENTINEL SET 'parallel-syncs'"),
         ],
     );
 }
@@ -220,10 +172,7 @@ fn a_hostile_frame_is_refused_within_limits_and_harms_nobody() {
         // The server may close before all of it is sent.
         let _ = client.send_bytes(frame);
         let answer = client.read_to_close(SOON).unwrap();
-        assert!(
-            answer.starts_with("-ERR Protocol error: ") && answer.contains(error),
-            "{error}: {answer:?}"
-        );
+        assert!(answer.starts_with("-ERR Protocol error: ") && answer.contains(error), "{error}: {answer:?}");
         assert_eq!(bystander.call(&["PING"]).text(), "PONG");
     }
     assert_eq!(facts(&node), before);
@@ -234,11 +183,8 @@ fn a_hostile_frame_is_refused_within_limits_and_harms_nobody() {
 #[test]
 fn a_half_frame_held_open_is_closed_in_time() {
     let world = Lab::bare();
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: vec!["--half-frame-ms".to_owned(), "300".to_owned()],
-    };
+    let options =
+        NodeOptions { id: 1, port: world.port(), words: vec!["--half-frame-ms".to_owned(), "300".to_owned()] };
     let mut node = Node::new(&world, options);
     node.start();
     node.wait_ready();
@@ -247,9 +193,7 @@ fn a_half_frame_held_open_is_closed_in_time() {
     for half in ["*2\r\n$4\r\nPI", "*", "*1\r\n$4\r\nPING", "PIN"] {
         let mut client = Client::connect(node.port).unwrap();
         client.send_bytes(half.as_bytes()).unwrap();
-        client
-            .read_to_close(Duration::from_secs(5))
-            .unwrap_or_else(|error| panic!("{half:?}: {error}"));
+        client.read_to_close(Duration::from_secs(5)).unwrap_or_else(|error| panic!("{half:?}: {error}"));
     }
     // Silence between requests is no half frame.
     std::thread::sleep(Duration::from_millis(400));
@@ -280,11 +224,7 @@ fn nodes_that_cannot_be_added_or_removed_are_told_why() {
     refused(&["CFG", "NODE", "REMOVE", "7"]);
     refused(&["CFG", "LEADER", "TRANSFER", "7"]);
     refused(&["CFG", "NOSUCH"]);
-    assert_eq!(
-        other.call(&["CFG", "NODES"]).items().len(),
-        1,
-        "the other cluster is untouched"
-    );
+    assert_eq!(other.call(&["CFG", "NODES"]).items().len(), 1, "the other cluster is untouched");
 }
 
 #[test]
@@ -306,10 +246,7 @@ fn peer_requests_without_a_handshake_are_errors() {
     for words in [&["RAFT.APPEND", "x"][..], &["RAFT.VOTE"], &["RAFT.NOSUCH", "a", "b"]] {
         let mut client = node.client();
         let answer = client.try_call(words);
-        assert!(
-            answer.is_err() || answer.as_ref().is_ok_and(Value::is_error),
-            "{words:?}: {answer:?}"
-        );
+        assert!(answer.is_err() || answer.as_ref().is_ok_and(Value::is_error), "{words:?}: {answer:?}");
     }
     assert_eq!(facts(&node), before);
 }
@@ -317,11 +254,7 @@ fn peer_requests_without_a_handshake_are_errors() {
 #[test]
 fn a_foreign_file_in_the_data_folder_is_not_taken_for_data() {
     let world = Lab::bare();
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: Vec::new(),
-    };
+    let options = NodeOptions { id: 1, port: world.port(), words: Vec::new() };
     let mut node = Node::new(&world, options);
     fs::create_dir_all(node.folder()).unwrap();
     fs::write(node.folder().join("holiday.jpg"), "a picture").unwrap();

@@ -9,13 +9,7 @@ const APART: [&str; 2] = ["--map-root-user", "--net"];
 const SERVE: &str = "serve --listen 0.0.0.0:26379 --peers 192.0.2.1 --data-dir data";
 
 fn lab_with_networks() -> Option<Lab> {
-    if !Command::new("unshare")
-        .args(APART)
-        .arg("true")
-        .status()
-        .unwrap()
-        .success()
-    {
+    if !Command::new("unshare").args(APART).arg("true").status().unwrap().success() {
         skip("no network of its own is permitted");
         return None;
     }
@@ -26,10 +20,7 @@ fn lab_with_networks() -> Option<Lab> {
 fn on_new_host(lab: &Lab, setup: &str, arguments: &str) -> Command {
     let script = format!("ip link set lo up\n{setup}\nexec \"$0\" {arguments}");
     let mut command = without_settings("unshare");
-    command
-        .args(APART)
-        .args(["sh", "-ec", &script, &program()])
-        .current_dir(lab.folder());
+    command.args(APART).args(["sh", "-ec", &script, &program()]).current_dir(lab.folder());
     command
 }
 
@@ -68,12 +59,7 @@ fn a_new_node_whose_host_has_another_address_fails_at_once() {
 #[test]
 fn the_keeper_and_run_wait_for_their_addresses() {
     let Some(lab) = lab_with_networks() else { return };
-    boot(
-        &lab,
-        "keeper",
-        "keeper --listen 192.0.2.1:6390 --dir backlogs",
-        "keeper started",
-    );
+    boot(&lab, "keeper", "keeper --listen 192.0.2.1:6390 --dir backlogs", "keeper started");
     let run = "run shop --name 192.0.2.1 --primary-listen 192.0.2.1:6380 -- redis-server";
     boot(&lab, "run", run, "Redis is not started");
 }

@@ -115,13 +115,8 @@ struct TrustingClient {
 impl TrustingClient {
     fn new(onward: bool) -> Self {
         let session = Session::new(ListenerMode::Default, 1, String::new(), String::new(), Instant(0));
-        let mut world = Self {
-            state: State::default(),
-            session,
-            queue: VecDeque::new(),
-            known: BTreeMap::new(),
-            onward,
-        };
+        let mut world =
+            Self { state: State::default(), session, queue: VecDeque::new(), known: BTreeMap::new(), onward };
         for group in 0..GROUPS {
             world.monitor(group, 0);
         }
@@ -140,28 +135,19 @@ impl TrustingClient {
             settings: Vec::new(),
         });
         let known = self.state.group_at(primary).unwrap().clone();
-        let info = |number| Member {
-            run_id: Some(RunId::new(format!("{group}{number}"))),
-            synced: true,
-            ..Member::default()
-        };
+        let info =
+            |number| Member { run_id: Some(RunId::new(format!("{group}{number}"))), synced: true, ..Member::default() };
         self.apply(Command::Learn {
             group: known.id,
             on: known.version,
-            members: (0..MEMBERS)
-                .map(|number| (address(group, number), info(number)))
-                .collect(),
+            members: (0..MEMBERS).map(|number| (address(group, number), info(number))).collect(),
         });
     }
 
     fn apply(&mut self, command: Command) {
         let entry = Entry::new(command, Timestamp(1));
         let applied = apply(&mut self.state, &entry);
-        assert!(
-            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
-            "{:?}",
-            applied.outcome
-        );
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{:?}", applied.outcome);
         self.queue.extend(applied.events.iter().map(render_event));
     }
 
@@ -176,19 +162,12 @@ impl TrustingClient {
             group: group.id,
             on: group.version,
             primary: address(number, to),
-            proof: SwitchProof {
-                run_id,
-                lineage: None,
-                fork: None,
-            },
+            proof: SwitchProof { run_id, lineage: None, fork: None },
         });
     }
 
     fn with_view<T>(&mut self, act: impl FnOnce(&mut Session, &View<'_>) -> T) -> T {
-        let node = NodeStatus {
-            ready: true,
-            ..NodeStatus::default()
-        };
+        let node = NodeStatus { ready: true, ..NodeStatus::default() };
         let view = View {
             state: Arc::new(self.state.clone()),
             knowledge: &Nothing,
@@ -205,12 +184,7 @@ impl TrustingClient {
     }
 
     fn request(&mut self, words: &[&str]) {
-        let request = Request(
-            words
-                .iter()
-                .map(|word| Bytes::copy_from_slice(word.as_bytes()))
-                .collect(),
-        );
+        let request = Request(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect());
         let Effect::Reply(reply) = self.with_view(|session, view| dispatch(session, view, &request)) else {
             panic!("not a reply");
         };
@@ -276,8 +250,7 @@ impl TrustingClient {
                     self.switch(*group, *to);
                 }
                 self.queue.truncate(queued);
-                self.queue
-                    .extend(catch_up_events(&before, &self.state).iter().map(render_event));
+                self.queue.extend(catch_up_events(&before, &self.state).iter().map(render_event));
             }
             Step::Again(group, at) => {
                 let name = GroupName::new(name(*group)).unwrap();

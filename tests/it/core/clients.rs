@@ -23,10 +23,7 @@ fn redis_cli_shows_masters_and_hears_events() {
     assert_eq!(cli(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", "11", "1"]), "OK\n");
     let shown = cli(&["SENTINEL", "MASTERS"]);
     assert!(shown.starts_with("name\nalpha\nip\n127.0.0.1\nport\n11\n"), "{shown}");
-    assert_eq!(
-        cli(&["-3", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "alpha"]),
-        "127.0.0.1\n11\n"
-    );
+    assert_eq!(cli(&["-3", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "alpha"]), "127.0.0.1\n11\n");
     assert!(cli(&["CFG", "NODES"]).contains("voter"));
 }
 
@@ -52,9 +49,7 @@ fn both_protocols_say_the_same() {
     third.call(&["SUBSCRIBE", "+set"]);
     assert!(second.call(&["SENTINEL", "SET", "alpha", "quorum", "2"]).is_ok());
     third.patience(SOON);
-    let Value::Push(event) = third.read().unwrap() else {
-        panic!("no push")
-    };
+    let Value::Push(event) = third.read().unwrap() else { panic!("no push") };
     assert_eq!(event[0].text(), "message");
     assert_eq!(event[2].text(), "master alpha 127.0.0.1 11 quorum 2");
     assert_eq!(third.call(&["PING"]).text(), "PONG");

@@ -42,9 +42,7 @@ fn status(node: &Node, words: &[&str]) -> Json {
 #[track_caller]
 fn wait_protected(node: &Node) {
     let protected = json!({"asked": 1, "in-force": 1, "awaited": [], "degraded": ""});
-    wait_until("the protection is in force", SOON, || {
-        status(node, &[GROUP])["confirmed-writes"] == protected
-    });
+    wait_until("the protection is in force", SOON, || status(node, &[GROUP])["confirmed-writes"] == protected);
 }
 
 #[track_caller]
@@ -69,12 +67,7 @@ fn protect(lab: &Lab, group: &Group) -> Node {
 fn add_with_setting(lab: &Lab, group: &Group) -> Node {
     let node = Cluster::start(lab, 1).nodes.remove(0);
     let primary = address(group.members[0].port);
-    let settings = [
-        "--set",
-        "confirming-replicas=1",
-        "--set",
-        "down-after-milliseconds=1000",
-    ];
+    let settings = ["--set", "confirming-replicas=1", "--set", "down-after-milliseconds=1000"];
     let (code, said) = run(&node, &[&["group", "add", GROUP, &primary][..], &settings].concat());
     assert_eq!(code, 0, "{said}");
     node
@@ -88,11 +81,7 @@ fn deny_config_set(redis: &Redis) {
 fn wait_keys_seen(node: &Node) {
     wait_until("the node has seen keys on every instance", FAILOVER, || {
         let instances = status(node, &[GROUP])["instances"].clone();
-        instances
-            .as_array()
-            .unwrap()
-            .iter()
-            .all(|one| one["keys"].as_u64() > Some(0))
+        instances.as_array().unwrap().iter().all(|one| one["keys"].as_u64() > Some(0))
     });
 }
 
@@ -105,9 +94,7 @@ fn minimum(mut call: impl FnMut(&[&str]) -> Value) -> [String; 2] {
 fn has_defaults(redis: &Redis) -> bool {
     let file = fs::read_to_string(redis.folder().join("redis.conf")).unwrap();
     let is_default = |line: &str| line.ends_with("-to-write 0") || line.ends_with("-max-lag 10");
-    let mut saved = file
-        .lines()
-        .filter(|line| line.starts_with("min-replicas-") || line.starts_with("min-slaves-"));
+    let mut saved = file.lines().filter(|line| line.starts_with("min-replicas-") || line.starts_with("min-slaves-"));
     saved.all(is_default) && minimum(|words| redis.call(words)) == DEFAULTS
 }
 
@@ -125,9 +112,7 @@ fn write_confirmed(client: &mut Client, numbers: Range<i64>) {
 
 #[track_caller]
 fn wait_writable(redis: &Redis) {
-    wait_until(&format!("{} accepts writes", redis.port), SOON, || {
-        redis.call(&["SET", "probe", "1"]).is_ok()
-    });
+    wait_until(&format!("{} accepts writes", redis.port), SOON, || redis.call(&["SET", "probe", "1"]).is_ok());
 }
 
 #[track_caller]
@@ -166,9 +151,7 @@ fn a_primary_without_replicas_accepts_writes_and_only_an_operator_replaces_it() 
     assert!(group.members[1..].iter().all(has_defaults));
 
     group.members[1..].iter_mut().for_each(Redis::kill);
-    wait_until("the minimum is lowered", SOON, || {
-        minimum(|words| group.at(old).call(words))[0] == "0"
-    });
+    wait_until("the minimum is lowered", SOON, || minimum(|words| group.at(old).call(words))[0] == "0");
     wait_writable(group.at(old));
     assert_eq!(status(&node, &[GROUP])["confirmed-writes"]["in-force"], 0);
     let fleet = status(&node, &[]);
@@ -235,9 +218,7 @@ fn a_failover_right_after_a_removal_does_not_wait_for_the_removed_replica() {
 fn a_removed_instance_under_run_stays_detached_and_confirms_no_write() {
     let Some(pods) = Pods::running(3) else { return };
     assert!(pods.node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
-    let reply = pods
-        .node
-        .call(&["CFG", "REPLICA", "REMOVE", GROUP, &pods.address(1).to_string()]);
+    let reply = pods.node.call(&["CFG", "REPLICA", "REMOVE", GROUP, &pods.address(1).to_string()]);
     assert!(reply.is_ok(), "{reply}");
     pods.wait_for_reason(1, "was removed from its group");
     let mut client = pods.direct(0);
@@ -273,12 +254,7 @@ fn a_replica_that_denies_config_gets_no_switchover_and_is_the_last_choice_in_a_f
     let Some(lab) = Lab::open() else { return };
     let mut group = Group::start(&lab, GROUP, 2);
     let [primary, denying, other] = [0, 1, 2].map(|at| group.members[at].port);
-    assert!(
-        group
-            .at(denying)
-            .call(&["CONFIG", "SET", "replica-priority", "1"])
-            .is_ok()
-    );
+    assert!(group.at(denying).call(&["CONFIG", "SET", "replica-priority", "1"]).is_ok());
     deny_config_set(group.at(denying));
     let node = add_with_setting(&lab, &group);
     wait_until("the denial is known and the protection in force", FAILOVER, || {
@@ -301,19 +277,12 @@ fn turning_the_setting_off_warns_if_the_primary_keeps_its_minimum() {
     let warning = format!("min-replicas-to-write stays on {}", address(group.members[0].port));
     deny_config_set(&group.members[0]);
     set(&mut node.client(), GROUP, SETTING, 0);
-    wait_until("status warns", SOON, || {
-        status(&node, &[GROUP])["warnings"].to_string().contains(&warning)
-    });
+    wait_until("status warns", SOON, || status(&node, &[GROUP])["warnings"].to_string().contains(&warning));
 
     assert!(group.members[0].call(&["ACL", "SETUSER", "default", "+@all"]).is_ok());
-    wait_until("the primary has the defaults", FAILOVER, || {
-        has_defaults(&group.members[0])
-    });
+    wait_until("the primary has the defaults", FAILOVER, || has_defaults(&group.members[0]));
     let (code, said) = run(&node, &["group", "set", GROUP, "down-after-milliseconds=10"]);
-    assert!(
-        code == 0 && said.contains("Warning: down-after-milliseconds 10 counts as"),
-        "{said}"
-    );
+    assert!(code == 0 && said.contains("Warning: down-after-milliseconds 10 counts as"), "{said}");
 }
 
 #[test]
@@ -324,15 +293,11 @@ fn status_names_the_instances_that_deny_config_once_the_setting_is_on() {
     let node = add_with_setting(&lab, &group);
     let wait_for_cause = |cause: &str| {
         wait_until(cause, FAILOVER, || {
-            status(&node, &[GROUP])["confirmed-writes"]["degraded"]
-                .to_string()
-                .contains(cause)
+            status(&node, &[GROUP])["confirmed-writes"]["degraded"].to_string().contains(cause)
         })
     };
     wait_for_cause(&format!("CONFIG is denied on {}", address(group.members[1].port)));
-    wait_until("the protection is in force", SOON, || {
-        status(&node, &[GROUP])["confirmed-writes"]["in-force"] == 1
-    });
+    wait_until("the protection is in force", SOON, || status(&node, &[GROUP])["confirmed-writes"]["in-force"] == 1);
     deny_config_set(&group.members[0]);
     group.members[1].kill();
     wait_for_cause("the primary denies CONFIG");
@@ -347,13 +312,9 @@ fn turning_the_setting_off_restores_the_defaults_on_every_instance() {
     assert_eq!(minimum(|words| group.at(new).call(words)), MANAGED);
 
     set(&mut node.client(), GROUP, SETTING, 0);
-    wait_until("every instance has the defaults", SOON, || {
-        group.members.iter().all(has_defaults)
-    });
+    wait_until("every instance has the defaults", SOON, || group.members.iter().all(has_defaults));
     assert_eq!(status(&node, &[GROUP]).get("confirmed-writes"), None);
-    wait_until("the group can be removed", SOON, || {
-        node.call(&["SENTINEL", "REMOVE", GROUP]).is_ok()
-    });
+    wait_until("the group can be removed", SOON, || node.call(&["SENTINEL", "REMOVE", GROUP]).is_ok());
 }
 
 #[test]
@@ -364,30 +325,15 @@ fn a_fleet_file_turns_the_setting_on_and_conflicts_are_refused_with_their_reason
     let instances = [0, 1].map(|at| address(group.members[at].port));
     let fleet = format!("[groups.{GROUP}]\ninstances = {instances:?}\nquorum = 1\n{SETTING} = 1\n");
     let file = lab.folder().join("conflict.toml");
-    fs::write(
-        &file,
-        format!("{fleet}[groups.{GROUP}.redis]\nmin-replicas-to-write = 1\n"),
-    )
-    .unwrap();
+    fs::write(&file, format!("{fleet}[groups.{GROUP}.redis]\nmin-replicas-to-write = 1\n")).unwrap();
     let (code, text) = run(&node, &["apply", "--yes", file.to_str().unwrap()]);
-    assert!(
-        code == 1 && text.contains("manages min-replicas-to-write itself"),
-        "{text}"
-    );
+    assert!(code == 1 && text.contains("manages min-replicas-to-write itself"), "{text}");
     assert_eq!(node.primary_of(GROUP), 0);
 
     node.apply_fleet(&fleet);
     wait_protected(&node);
-    assert_refused(
-        &node,
-        &["SENTINEL", "SET", GROUP, "mode", "observe"],
-        "needs mode manage",
-    );
-    assert_refused(
-        &node,
-        &["SENTINEL", "REMOVE", GROUP],
-        "would keep min-replicas-to-write",
-    );
+    assert_refused(&node, &["SENTINEL", "SET", GROUP, "mode", "observe"], "needs mode manage");
+    assert_refused(&node, &["SENTINEL", "REMOVE", GROUP], "would keep min-replicas-to-write");
     assert_eq!(minimum(|words| group.members[0].call(words)), MANAGED);
 }
 
@@ -408,12 +354,7 @@ fn the_setting_is_refused_if_an_instance_denies_config() {
 #[test]
 fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
     let Some(mut pods) = Pods::prepare(2) else { return };
-    let options = [
-        "--set",
-        "down-after-milliseconds=2000",
-        "--set",
-        "confirming-replicas=1",
-    ];
+    let options = ["--set", "down-after-milliseconds=2000", "--set", "confirming-replicas=1"];
     (0..2).for_each(|pod| pods.start_with(pod, &options, &[]));
     pods.wait_ready();
     wait_pods_protected(&pods);
@@ -422,9 +363,7 @@ fn a_supervised_group_fails_over_and_its_old_primary_returns_as_a_replica() {
 
     pods.kill(0);
     wait_until("the replica is promoted", FAILOVER, || pods.primary() == Some(1));
-    wait_until("the new primary accepts writes alone", SOON, || {
-        pods.direct(1).call(&["SET", "alone", "1"]).is_ok()
-    });
+    wait_until("the new primary accepts writes alone", SOON, || pods.direct(1).call(&["SET", "alone", "1"]).is_ok());
 
     pods.start_with(0, &options, &[]);
     pods.wait_ready();

@@ -47,9 +47,7 @@ fn switch(cluster: &mut Cluster, group: &mut Group, subscriber: &Subscriber, wor
         let before = [ended(subscriber), given_up(subscriber)];
         let answer = cluster.nodes[1].call(&[&["SENTINEL", "FAILOVER", "alpha"][..], words].concat());
         assert!(answer.is_ok(), "{answer}");
-        wait_until("the failover ends", 2 * FAILOVER, || {
-            [ended(subscriber), given_up(subscriber)] != before
-        });
+        wait_until("the failover ends", 2 * FAILOVER, || [ended(subscriber), given_up(subscriber)] != before);
         if ended(subscriber) > before[0] {
             break;
         }
@@ -110,11 +108,7 @@ fn the_replica_that_is_named_is_promoted() {
     let ports: Vec<u16> = group.members.iter().map(|member| member.port).collect();
     for (place, coordinated) in [(2, true), (1, false), (0, true)] {
         let to = format!("127.0.0.1:{}", ports[place]);
-        let words = if coordinated {
-            vec!["COORDINATED", "TO", &to]
-        } else {
-            vec!["TO", &to]
-        };
+        let words = if coordinated { vec!["COORDINATED", "TO", &to] } else { vec!["TO", &to] };
         let new = switch(&mut cluster, &mut group, &subscriber, &words);
         assert_eq!(new, ports[place]);
     }
@@ -125,11 +119,7 @@ fn the_replica_that_is_named_is_promoted() {
     let primary = format!("127.0.0.1:{}", ports[0]);
     assert_eq!(refused(&["TO", &primary]), "ERR That instance is the primary already");
     assert_eq!(refused(&["TO", "127.0.0.1:1"]), "ERR No such replica with that address");
-    assert!(
-        group.members[1]
-            .call(&["CONFIG", "SET", "replica-priority", "0"])
-            .is_ok()
-    );
+    assert!(group.members[1].call(&["CONFIG", "SET", "replica-priority", "0"]).is_ok());
     let other = format!("127.0.0.1:{}", ports[1]);
     let unfit =
         format!("NOGOODSLAVE No suitable replica to promote: {other} priority 0: raise replica-priority to allow it");
@@ -175,10 +165,7 @@ fn takes_writes_at_once(port: u16) {
     let mut client = Client::connect(port).unwrap();
     client.patience(Duration::from_millis(500));
     let answer = client.try_call(&["SET", "after", "1"]);
-    assert!(
-        answer.as_ref().is_ok_and(Value::is_ok),
-        "writes are held back: {answer:?}"
-    );
+    assert!(answer.as_ref().is_ok_and(Value::is_ok), "writes are held back: {answer:?}");
 }
 
 #[test]
@@ -190,10 +177,7 @@ fn a_primary_that_may_not_be_paused_fails_over_by_itself_and_without_that_nothin
     assert!(first.call(&["ACL", "SETUSER", "default", "-client|pause"]).is_ok());
     let new = switch(&mut cluster, &mut group, &subscriber, &["COORDINATED"]);
     let calls = group.members[0].call(&["INFO", "commandstats"]);
-    assert!(
-        calls.text().contains("cmdstat_failover:"),
-        "its own FAILOVER was not asked for"
-    );
+    assert!(calls.text().contains("cmdstat_failover:"), "its own FAILOVER was not asked for");
     let second = group.at(new);
     let forbidden = ["ACL", "SETUSER", "default", "-client|pause", "-failover"];
     assert!(second.call(&forbidden).is_ok());
@@ -204,9 +188,7 @@ fn a_primary_that_may_not_be_paused_fails_over_by_itself_and_without_that_nothin
     let listed = cluster.nodes[0].call(&["SENTINEL", "MASTER", "alpha"]);
     let why = listed.field("last-abort").unwrap_or_default().to_owned();
     assert!(why.starts_with("primary: NOPERM"), "{why}");
-    holds_for("the primary stays", Duration::from_secs(1), || {
-        cluster.nodes[0].primary_of("alpha") == new
-    });
+    holds_for("the primary stays", Duration::from_secs(1), || cluster.nodes[0].primary_of("alpha") == new);
 }
 
 /// The primary may be paused, but steps down for nobody: what was begun must be undone.
@@ -235,13 +217,9 @@ fn a_leader_killed_while_it_undoes_a_coordinated_failover_leaves_nothing_paused(
         let asked_at = now();
         // The answer may die with the leader.
         _ = cluster.nodes[others[0]].try_call(&["SENTINEL", "FAILOVER", name, "COORDINATED"]);
-        wait_until(&format!("the leader stops at {name}"), FAILOVER, || {
-            !cluster.nodes[leader].is_running()
-        });
+        wait_until(&format!("the leader stops at {name}"), FAILOVER, || !cluster.nodes[leader].is_running());
         wait_until("the failover is given up", FAILOVER, || {
-            ABORTS
-                .iter()
-                .any(|channel| subscriber.count(channel, &format!("master {name}")) == 1)
+            ABORTS.iter().any(|channel| subscriber.count(channel, &format!("master {name}")) == 1)
         });
         takes_writes_at_once(group.members[0].port);
         println!("{name}: undone after {} ms", asked_at.elapsed().as_millis());

@@ -31,11 +31,7 @@ fn start(world: &Lab, down_after_ms: u64) -> (Cluster, Group) {
 
 fn slow_down_loading(instance: &Redis, load: Duration) {
     let delay_us = load.as_micros() / u128::from(KEYS);
-    assert!(
-        instance
-            .call(&["CONFIG", "SET", "key-load-delay", &delay_us.to_string()])
-            .is_ok()
-    );
+    assert!(instance.call(&["CONFIG", "SET", "key-load-delay", &delay_us.to_string()]).is_ok());
     assert!(instance.call(&["CONFIG", "REWRITE"]).is_ok());
 }
 
@@ -75,16 +71,13 @@ fn a_primary_that_was_replaced_while_it_loaded_acknowledges_no_write() {
     crash_and_load(&mut group.members[0], Duration::from_secs(120));
     cluster.wait_primary("alpha", replica);
     let leader = cluster.leader();
-    wait_until("the leader has blocked its writes", SOON, || {
-        cluster.nodes[leader].log_text().contains("block writes")
-    });
+    wait_until("the leader has blocked its writes", SOON, || cluster.nodes[leader].log_text().contains("block writes"));
     cluster.nodes[leader].kill();
     cluster.leader();
 
     let old = &group.members[0];
     wait_until("the load is hastened", SOON, || {
-        old.try_call(&["CONFIG", "SET", "key-load-delay", "0"])
-            .is_some_and(|reply| reply.is_ok())
+        old.try_call(&["CONFIG", "SET", "key-load-delay", "0"]).is_some_and(|reply| reply.is_ok())
     });
     wait_until("it is demoted", FAILOVER, || {
         let reply = old.try_call(&["SET", "stray", "write"]);
@@ -94,10 +87,7 @@ fn a_primary_that_was_replaced_while_it_loaded_acknowledges_no_write() {
 
     // A replica whose writes were still paused would not apply this.
     assert!(group.members[1].call(&["SET", "after", "switch"]).is_ok());
-    wait_until("it replicates", SOON, || {
-        old.try_call(&["GET", "after"])
-            .is_some_and(|reply| reply.text() == "switch")
-    });
+    wait_until("it replicates", SOON, || old.try_call(&["GET", "after"]).is_some_and(|reply| reply.text() == "switch"));
 }
 
 #[test]
@@ -136,9 +126,7 @@ fn a_primary_that_loads_is_awaited_if_its_only_replica_was_paused() {
     for node in &cluster.nodes {
         wait_until("the node misses the replica", SOON, || {
             let replicas = node.call(&["SENTINEL", "REPLICAS", "alpha"]);
-            replicas.items()[0]
-                .field("last-ping-sent")
-                .is_some_and(|ms| ms.parse::<u64>().unwrap() > 1_000)
+            replicas.items()[0].field("last-ping-sent").is_some_and(|ms| ms.parse::<u64>().unwrap() > 1_000)
         });
     }
     crash_and_load(&mut group.members[0], Duration::from_secs(5));

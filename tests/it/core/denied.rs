@@ -65,11 +65,7 @@ struct Tested {
 
 impl Tested {
     fn new(users: &[(&str, &str)], mode: ListenerMode) -> Self {
-        let node = NodeStatus {
-            ready: true,
-            listen: "10.0.0.2:26379".to_owned(),
-            ..NodeStatus::default()
-        };
+        let node = NodeStatus { ready: true, listen: "10.0.0.2:26379".to_owned(), ..NodeStatus::default() };
         Self {
             state: Arc::new(state(users)),
             node,
@@ -95,9 +91,7 @@ impl Tested {
 
     /// Sends a request that must get this answer.
     fn ask(&mut self, line: &str, expected: &Reply) {
-        let Effect::Reply(reply) = self.send(&request(line)) else {
-            panic!("{line} has an effect")
-        };
+        let Effect::Reply(reply) = self.send(&request(line)) else { panic!("{line} has an effect") };
         assert_eq!(&reply, expected, "{line}");
     }
 }
@@ -178,10 +172,7 @@ fn a_denied_request_changes_nothing_behind_an_allowed_one_or_while_subscribed() 
                 let mut tested = Tested::new(&[READER], ListenerMode::Default);
                 for line in [format!("HELLO {protocol} AUTH reader x").as_str(), before] {
                     let reply = tested.send(&request(line));
-                    assert!(
-                        !matches!(reply, Effect::Reply(Reply::Error(_)) | Effect::Local { .. }),
-                        "{line}"
-                    );
+                    assert!(!matches!(reply, Effect::Reply(Reply::Error(_)) | Effect::Local { .. }), "{line}");
                 }
                 tested
             });
@@ -201,10 +192,8 @@ fn the_port_for_old_proxies_changes_nothing_whatever_users_there_are() {
 #[test]
 fn a_protected_node_is_changed_from_afar_only_after_a_login_with_a_password() {
     let protected = |login: Option<&str>| {
-        let mut tested = Tested::new(
-            &[("ops", "on >x +@all &* ~*"), ("all", "on nopass +@all &* ~*")],
-            ListenerMode::Default,
-        );
+        let mut tested =
+            Tested::new(&[("ops", "on >x +@all &* ~*"), ("all", "on nopass +@all &* ~*")], ListenerMode::Default);
         tested.node.protected = true;
         login.iter().for_each(|line| tested.ask(line, &Reply::OK));
         tested

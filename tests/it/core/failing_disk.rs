@@ -25,11 +25,7 @@ fn a_process_whose_disk_rots_ends_itself_and_says_what_to_do() {
     }
     let mut joining = Node::new(
         &world,
-        NodeOptions {
-            id: 2,
-            port: world.port(),
-            words: vec!["--join".to_owned(), format!("127.0.0.1:{}", node.port)],
-        },
+        NodeOptions { id: 2, port: world.port(), words: vec!["--join".to_owned(), format!("127.0.0.1:{}", node.port)] },
     );
     joining.start();
     let address = format!("127.0.0.1:{}", joining.port);
@@ -40,10 +36,7 @@ fn a_process_whose_disk_rots_ends_itself_and_says_what_to_do() {
     });
     assert_eq!(node.wait_ended(SOON).code(), Some(70));
     let log = node.log_text();
-    assert!(
-        log.contains("fatal") && log.contains("block checksum mismatch"),
-        "{log}"
-    );
+    assert!(log.contains("fatal") && log.contains("block checksum mismatch"), "{log}");
     node.start();
     assert_eq!(node.wait_ended(SOON).code(), Some(1));
     let log = node.log_text();
@@ -60,9 +53,7 @@ fn a_process_waits_for_room_on_its_disk_and_serves_when_there_is_some() {
     fs::File::create(&large).unwrap().set_len(1 << 43).unwrap();
     for round in 1..=2 {
         node.start();
-        wait_until("it waits", SOON, || {
-            node.log_text().matches("waiting for free space").count() == round
-        });
+        wait_until("it waits", SOON, || node.log_text().matches("waiting for free space").count() == round);
         assert!(node.is_running());
         if round == 1 {
             assert_eq!(node.terminate().0.code(), Some(0), "it can be stopped while it waits");

@@ -28,14 +28,9 @@ fn switch(payload: &str) -> (u16, u16) {
 #[track_caller]
 fn wait_switch(subscribers: &[Subscriber], group: &str, old: u16) -> u16 {
     let start = format!("{group} 127.0.0.1 {old} ");
-    let ports: Vec<u16> = subscribers
-        .iter()
-        .map(|one| switch(&one.wait("+switch-master", &start, FAILOVER).payload).1)
-        .collect();
-    assert!(
-        ports.windows(2).all(|pair| pair[0] == pair[1]),
-        "the nodes tell different primaries: {ports:?}"
-    );
+    let ports: Vec<u16> =
+        subscribers.iter().map(|one| switch(&one.wait("+switch-master", &start, FAILOVER).payload).1).collect();
+    assert!(ports.windows(2).all(|pair| pair[0] == pair[1]), "the nodes tell different primaries: {ports:?}");
     ports[0]
 }
 
@@ -43,12 +38,7 @@ fn wait_switch(subscribers: &[Subscriber], group: &str, old: u16) -> u16 {
 #[track_caller]
 fn one_switch_each(subscribers: &[Subscriber], group: &str) {
     for one in subscribers {
-        assert_eq!(
-            one.count("+switch-master", &format!("{group} ")),
-            1,
-            "{:?}",
-            one.heard()
-        );
+        assert_eq!(one.count("+switch-master", &format!("{group} ")), 1, "{:?}", one.heard());
     }
 }
 
@@ -62,11 +52,7 @@ fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_
     group.members[0].kill();
     let new = wait_switch(&subscribers, "alpha", old);
     assert_eq!(group.at(new).info("role"), "master", "announced before it was one");
-    let first = subscribers
-        .iter()
-        .map(|one| one.wait("+switch-master", "alpha", SOON).at)
-        .min()
-        .unwrap();
+    let first = subscribers.iter().map(|one| one.wait("+switch-master", "alpha", SOON).at).min().unwrap();
     bench_limit("the failover", first - killed, SOON);
     group.wait_all_follow(new);
     for one in &subscribers {
@@ -97,15 +83,10 @@ fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_
             .filter(|channel| story.contains(&channel.as_str()))
             .collect();
         assert_eq!(heard, story);
-        assert_eq!(
-            one.count("+vote-for-leader", "") + one.count("+config-update-from", ""),
-            0
-        );
+        assert_eq!(one.count("+vote-for-leader", "") + one.count("+config-update-from", ""), 0);
     }
     // The quorum; a node that had not noticed by then heard of the switch first.
-    let judged = subscribers
-        .iter()
-        .filter(|one| one.count("+sdown", "master alpha") >= 1);
+    let judged = subscribers.iter().filter(|one| one.count("+sdown", "master alpha") >= 1);
     assert!(judged.count() >= 2);
     cluster.wait_primary("alpha", new);
     // The old primary comes back and is turned.
@@ -113,12 +94,7 @@ fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_
     group.wait_all_follow(new);
     wait_until("the old primary is listed as a healthy replica", FAILOVER, || {
         let listed = cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
-        listed
-            .items()
-            .iter()
-            .filter(|one| one.field("flags") == Some("slave"))
-            .count()
-            == 2
+        listed.items().iter().filter(|one| one.field("flags") == Some("slave")).count() == 2
     });
     one_switch_each(&subscribers, "alpha");
 }
@@ -156,21 +132,10 @@ fn a_planned_switch_loses_no_acknowledged_write() {
     let acknowledged = writer.join().unwrap();
     group.wait_all_follow(new);
     let mut client = Client::connect(new).unwrap();
-    let lost: Vec<&String> = acknowledged
-        .iter()
-        .filter(|key| client.call(&["EXISTS", key]).to_string() != "1")
-        .collect();
-    assert!(
-        acknowledged.len() > 100,
-        "the writer hardly wrote: {}",
-        acknowledged.len()
-    );
-    assert!(
-        lost.is_empty(),
-        "{} of {} acknowledged writes are gone",
-        lost.len(),
-        acknowledged.len()
-    );
+    let lost: Vec<&String> =
+        acknowledged.iter().filter(|key| client.call(&["EXISTS", key]).to_string() != "1").collect();
+    assert!(acknowledged.len() > 100, "the writer hardly wrote: {}", acknowledged.len());
+    assert!(lost.is_empty(), "{} of {} acknowledged writes are gone", lost.len(), acknowledged.len());
     one_switch_each(&subscribers, "alpha");
 }
 
@@ -183,9 +148,7 @@ fn write_on(node: u16, stop: &std::sync::atomic::AtomicBool) -> Vec<String> {
         let Some(client) = connection.as_mut() else {
             let asked = Client::connect(node)
                 .and_then(|mut client| client.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "alpha"]));
-            let port = asked
-                .ok()
-                .and_then(|answer| answer.items().get(1)?.text().parse::<u16>().ok());
+            let port = asked.ok().and_then(|answer| answer.items().get(1)?.text().parse::<u16>().ok());
             connection = port.and_then(|port| Client::connect(port).ok());
             continue;
         };
@@ -262,10 +225,8 @@ fn leader_stops_at(world: &Lab, cluster: &mut Cluster, point: &str, cause: Cause
     let leader = cluster.leader();
     cluster.nodes[leader].stop_at(point);
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
-    let subscribers: Vec<Subscriber> = others
-        .iter()
-        .map(|at| Subscriber::everything(cluster.nodes[*at].port))
-        .collect();
+    let subscribers: Vec<Subscriber> =
+        others.iter().map(|at| Subscriber::everything(cluster.nodes[*at].port)).collect();
     let old = group.members[0].port;
     match cause {
         Cause::Killed => group.members[0].kill(),
@@ -275,9 +236,7 @@ fn leader_stops_at(world: &Lab, cluster: &mut Cluster, point: &str, cause: Cause
             _ = cluster.nodes[others[0]].try_call(&["SENTINEL", "FAILOVER", point, "COORDINATED"]);
         }
     }
-    wait_until(&format!("the leader stops at {point}"), FAILOVER, || {
-        !cluster.nodes[leader].is_running()
-    });
+    wait_until(&format!("the leader stops at {point}"), FAILOVER, || !cluster.nodes[leader].is_running());
     let new = wait_switch(&subscribers, point, old);
     group.wait_all_follow(new);
     one_switch_each(&subscribers, point);
@@ -318,10 +277,7 @@ fn leader_and_primary_killed_together() {
 fn stop_leader_at(cluster: &mut Cluster, group: &mut Group, point: FailPoint) -> (Vec<Subscriber>, u16) {
     let leader = cluster.leader();
     cluster.nodes[leader].stop_at(point.name());
-    let others: Vec<u16> = (0..3)
-        .filter(|at| *at != leader)
-        .map(|at| cluster.nodes[at].port)
-        .collect();
+    let others: Vec<u16> = (0..3).filter(|at| *at != leader).map(|at| cluster.nodes[at].port).collect();
     let subscribers: Vec<Subscriber> = others.into_iter().map(Subscriber::everything).collect();
     let answer = group.members[1].call(&["CONFIG", "SET", "replica-priority", "10"]);
     assert!(answer.is_ok(), "{answer}");

@@ -13,17 +13,11 @@ use cfgserver_test_support::{
 fn row(node: &Node, id: u64) -> Option<Value> {
     let listed = node.try_call(&["CFG", "NODES"])?;
     let wanted = id.to_string();
-    listed
-        .items()
-        .iter()
-        .find(|row| row.field("id") == Some(&wanted))
-        .cloned()
+    listed.items().iter().find(|row| row.field("id") == Some(&wanted)).cloned()
 }
 
 fn role(node: &Node, id: u64) -> String {
-    row(node, id)
-        .and_then(|row| row.field("role").map(str::to_owned))
-        .unwrap_or_default()
+    row(node, id).and_then(|row| row.field("role").map(str::to_owned)).unwrap_or_default()
 }
 
 fn monitor(node: &Node, name: &str, port: u16) {
@@ -36,22 +30,12 @@ fn knows(node: &Node, name: &str) -> bool {
 }
 
 fn joining(world: &Lab, id: u64, seed: u16) -> Node {
-    let options = NodeOptions {
-        id,
-        port: world.port(),
-        words: vec!["--join".to_owned(), format!("127.0.0.1:{seed}")],
-    };
+    let options = NodeOptions { id, port: world.port(), words: vec!["--join".to_owned(), format!("127.0.0.1:{seed}")] };
     Node::new(world, options)
 }
 
 fn add(node: &Node, new: &Node) -> Value {
-    node.call(&[
-        "CFG",
-        "NODE",
-        "ADD",
-        &new.id.to_string(),
-        &format!("127.0.0.1:{}", new.port),
-    ])
+    node.call(&["CFG", "NODE", "ADD", &new.id.to_string(), &format!("127.0.0.1:{}", new.port)])
 }
 
 /// Starts a node that must refuse, with one clear line that has `words` in it.
@@ -78,11 +62,7 @@ fn three_nodes_form_one_cluster_with_one_leader() {
         ids.push(node.call(&["SENTINEL", "MYID"]).text().to_owned());
     }
     assert_eq!(cluster.nodes[leader].info("raft_role"), "leader");
-    assert!(
-        ids.iter()
-            .all(|id| id.len() == 40 && id.bytes().all(|b| b.is_ascii_hexdigit())),
-        "{ids:?}"
-    );
+    assert!(ids.iter().all(|id| id.len() == 40 && id.bytes().all(|b| b.is_ascii_hexdigit())), "{ids:?}");
     ids.dedup();
     assert_eq!(ids.len(), 3, "{ids:?}");
 }
@@ -109,12 +89,7 @@ fn kill_9_of_all_nodes_loses_no_acknowledged_write() {
         let at = (turn % 3) as usize;
         let mut client = cluster.nodes[at].client();
         for step in 0..20 {
-            set(
-                &mut client,
-                "alpha",
-                "down-after-milliseconds",
-                1_000_000 + turn * 100 + step,
-            );
+            set(&mut client, "alpha", "down-after-milliseconds", 1_000_000 + turn * 100 + step);
         }
         cluster.nodes.iter_mut().for_each(Node::kill);
         cluster.start_all();
@@ -138,10 +113,7 @@ fn a_follower_takes_writes_and_every_node_has_them() {
         monitor(node, &name, 7000 + at as u16);
         assert!(knows(node, &name), "what a node acknowledged it knows itself");
         set(&mut node.client(), &name, "parallel-syncs", 7);
-        assert_eq!(
-            node.call(&["SENTINEL", "MASTER", &name]).field("parallel-syncs"),
-            Some("7")
-        );
+        assert_eq!(node.call(&["SENTINEL", "MASTER", &name]).field("parallel-syncs"), Some("7"));
         for other in &cluster.nodes {
             wait_until("every node knows it", SOON, || knows(other, &name));
         }
@@ -169,9 +141,7 @@ fn a_cluster_grows_from_one_to_three_and_survives_its_first_node() {
         let words = ["SENTINEL", "SET", "alpha", "quorum", "2"];
         nodes[1].try_call(&words).is_some_and(|answer| answer.is_ok())
     });
-    wait_until("on both", SOON, || {
-        nodes[2].call(&["SENTINEL", "MASTER", "alpha"]).field("quorum") == Some("2")
-    });
+    wait_until("on both", SOON, || nodes[2].call(&["SENTINEL", "MASTER", "alpha"]).field("quorum") == Some("2"));
     // The first one never heard of the others on its command line, and still comes back as one of three.
     nodes[0].start();
     wait_until("the first node is back", SOON, || {
@@ -208,9 +178,7 @@ fn a_leader_that_removes_itself_answers_and_ends() {
     let status = cluster.nodes[leader].wait_ended(SOON);
     assert_eq!(status.code(), Some(1), "it must not be started again");
     let other = (leader + 1) % 3;
-    wait_until("the others go on without it", SOON, || {
-        row(&cluster.nodes[other], id).is_none()
-    });
+    wait_until("the others go on without it", SOON, || row(&cluster.nodes[other], id).is_none());
 }
 
 #[test]
@@ -250,20 +218,11 @@ fn a_second_process_on_the_same_folder_is_refused() {
     let node = Node::alone(&world);
     let listen = format!("127.0.0.1:{}", world.port());
     let mut command = cfgserver();
-    command.args([
-        "serve",
-        "--listen",
-        &listen,
-        "--data-dir",
-        &node.folder().to_string_lossy(),
-    ]);
+    command.args(["serve", "--listen", &listen, "--data-dir", &node.folder().to_string_lossy()]);
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(
-        said.contains("process") || said.contains("lock") || said.contains("in use"),
-        "{said}"
-    );
+    assert!(said.contains("process") || said.contains("lock") || said.contains("in use"), "{said}");
     assert!(node.try_call(&["PING"]).is_some(), "the first one is not disturbed");
 }
 
@@ -280,10 +239,7 @@ fn a_folder_of_another_node_or_with_damage_is_refused_and_never_started_empty() 
         command.args(["serve", "--node-id", id, "--data-dir", &folder]);
         command.args(["--listen", &format!("127.0.0.1:{port}")]);
         let output = command.output().unwrap();
-        (
-            output.status.code(),
-            String::from_utf8_lossy(&output.stderr).into_owned(),
-        )
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let (code, said) = run("2");
     assert_eq!(code, Some(1), "{said}");
@@ -305,11 +261,7 @@ fn an_empty_node_that_meets_data_does_not_form_a_cluster() {
     let old = Node::alone(&world);
     let port = world.port();
     let peers = format!("1=127.0.0.1:{},2=127.0.0.1:{port}", old.port);
-    let options = NodeOptions {
-        id: 2,
-        port,
-        words: vec!["--peers".to_owned(), peers],
-    };
+    let options = NodeOptions { id: 2, port, words: vec!["--peers".to_owned(), peers] };
     let mut new = Node::new(&world, options);
     new.start();
     world.expect_error("");
@@ -362,10 +314,7 @@ fn a_founder_with_another_secret_ends_and_the_others_wait_for_it() {
         assert_eq!(status.code(), Some(1), "{log}");
         // A task that is still ending may log behind it.
         let said: Vec<&str> = log.lines().filter(|line| line.starts_with("cfgserver: ")).collect();
-        assert!(
-            matches!(said.as_slice(), [line] if line.ends_with("wrong cluster secret")),
-            "{log}"
-        );
+        assert!(matches!(said.as_slice(), [line] if line.ends_with("wrong cluster secret")), "{log}");
         world.secret(&format!("secret-{odd}"), "one");
         cluster.nodes[odd].start();
         cluster.nodes.iter_mut().for_each(Node::wait_ready);
@@ -423,10 +372,7 @@ fn a_cluster_of_three_works_with_two_and_says_so_with_one() {
     let survivor = &cluster.nodes[last];
     let answer = survivor.call(&["SENTINEL", "SET", "alpha", "quorum", "1"]);
     assert!(answer.is_error(), "{answer}");
-    assert_eq!(
-        survivor.call(&["SENTINEL", "MASTER", "alpha"]).field("quorum"),
-        Some("2")
-    );
+    assert_eq!(survivor.call(&["SENTINEL", "MASTER", "alpha"]).field("quorum"), Some("2"));
 }
 
 #[test]
@@ -448,13 +394,7 @@ fn a_wrong_configuration_ends_with_the_code_and_the_line_that_say_so() {
     assert!(said.contains("line 2") && said.contains("listen-address"), "{said}");
     fs::write(&file, "node-id = 3\nlog-level = \"warn\"\n").unwrap();
     let mut command = cfgserver();
-    command.args([
-        "check-config",
-        "--config",
-        &file.to_string_lossy(),
-        "--log-level",
-        "error",
-    ]);
+    command.args(["check-config", "--config", &file.to_string_lossy(), "--log-level", "error"]);
     let output = command.env("CFGSERVER_NODE_ID", "4").output().unwrap();
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success() && shown.contains("node-id = 4\n"), "{shown}");
@@ -469,11 +409,7 @@ fn a_wrong_configuration_ends_with_the_code_and_the_line_that_say_so() {
 fn a_port_that_is_taken_is_a_clear_refusal() {
     let world = Lab::bare();
     let node = Node::alone(&world);
-    let options = NodeOptions {
-        id: 1,
-        port: node.port,
-        words: Vec::new(),
-    };
+    let options = NodeOptions { id: 1, port: node.port, words: Vec::new() };
     let other = Lab::bare();
     refuses(Node::new(&other, options), &node.port.to_string());
 }

@@ -35,10 +35,7 @@ fn the_corpus_breaks_no_rule() {
 fn the_corpus_stays_small() {
     let inputs = files(&corpus()).into_iter().flat_map(|folder| files(&folder));
     let bytes: u64 = inputs.map(|file| fs::metadata(file).unwrap().len()).sum();
-    assert!(
-        bytes <= CORPUS_BYTES_MAX,
-        "{bytes} bytes: merge it with scripts/fuzz --minimise"
-    );
+    assert!(bytes <= CORPUS_BYTES_MAX, "{bytes} bytes: merge it with scripts/fuzz --minimise");
 }
 
 fn target(name: &str) -> Target {
@@ -65,10 +62,8 @@ fn lines(pieces: &'static [&'static str], end: &'static str) -> impl Strategy<Va
     ];
     let line = (prop::sample::select(pieces), prop::option::weighted(0.4, value));
     prop::collection::vec(line, 0..60).prop_map(move |lines| {
-        let text: String = lines
-            .into_iter()
-            .map(|(piece, value)| format!("{piece}{}{end}", value.unwrap_or_default()))
-            .collect();
+        let text: String =
+            lines.into_iter().map(|(piece, value)| format!("{piece}{}{end}", value.unwrap_or_default())).collect();
         text.into_bytes()
     })
 }

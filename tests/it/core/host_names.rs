@@ -11,19 +11,12 @@ fn named_group(world: &Lab) -> Group {
     let follow = format!("replicaof localhost {}", primary.port);
     let replica = || Redis::start(world, &[&follow, "replica-announce-ip localhost"]);
     let (first, second) = (replica(), replica());
-    let group = Group {
-        name: "alpha".to_owned(),
-        members: vec![primary, first, second],
-    };
+    let group = Group { name: "alpha".to_owned(), members: vec![primary, first, second] };
     let port = group.members[0].port;
-    wait_until("the replicas are in sync", SOON, || {
-        group.members[1..].iter().all(|one| one.follows(port))
-    });
+    wait_until("the replicas are in sync", SOON, || group.members[1..].iter().all(|one| one.follows(port)));
     group.members[0].call(&["SET", "born", "alpha"]);
     wait_until("the replicas have the first key", SOON, || {
-        group.members[1..]
-            .iter()
-            .all(|one| one.call(&["GET", "born"]).text() == "alpha")
+        group.members[1..].iter().all(|one| one.call(&["GET", "born"]).text() == "alpha")
     });
     group
 }
@@ -60,26 +53,18 @@ fn a_group_of_names_fails_over_and_every_node_tells_names() {
         let told: Vec<&str> = told.items().iter().map(|item| item.text()).collect();
         assert_eq!(told, ["localhost", &port]);
         let primary = node.call(&["SENTINEL", "MASTER", "alpha"]);
-        assert_eq!(
-            (primary.field("ip"), primary.field("address")),
-            (Some("localhost"), Some("127.0.0.1"))
-        );
+        assert_eq!((primary.field("ip"), primary.field("address")), (Some("localhost"), Some("127.0.0.1")));
         for replica in node.call(&["SENTINEL", "REPLICAS", "alpha"]).items() {
             let name = format!("localhost:{}", replica.field("port").unwrap());
-            assert_eq!(
-                (replica.field("name"), replica.field("ip")),
-                (Some(name.as_str()), Some("localhost"))
-            );
+            assert_eq!((replica.field("name"), replica.field("ip")), (Some(name.as_str()), Some("localhost")));
         }
         assert!(node.info("master0").contains(&format!("address=localhost:{old},")));
     }
     let subscribers = cluster.subscribe();
     group.members[0].kill();
     let start = format!("alpha localhost {old} localhost ");
-    let switches: Vec<String> = subscribers
-        .iter()
-        .map(|one| one.wait("+switch-master", &start, FAILOVER).payload)
-        .collect();
+    let switches: Vec<String> =
+        subscribers.iter().map(|one| one.wait("+switch-master", &start, FAILOVER).payload).collect();
     let new: u16 = switches[0].rsplit(' ').next().unwrap().parse().unwrap();
     cluster.wait_primary("alpha", new);
     group.at(old).restart();
@@ -89,9 +74,8 @@ fn a_group_of_names_fails_over_and_every_node_tells_names() {
     }
     cluster.wait_healthy(&group);
     let events = subscribers[0].heard();
-    let by_address = events
-        .iter()
-        .find(|event| event.payload.contains("127.0.0.1 ") && !event.channel.contains("sentinel"));
+    let by_address =
+        events.iter().find(|event| event.payload.contains("127.0.0.1 ") && !event.channel.contains("sentinel"));
     assert!(by_address.is_none(), "{by_address:?}");
     // From now on by addresses, also in orders.
     set(&cluster, &["announce-hostnames", "no"]);

@@ -13,14 +13,8 @@ const CONNECTIONS_MAX: usize = 128;
 /// A node that listens for HTTP as well.
 fn started(world: &Lab, words: &[&str]) -> (Node, u16) {
     let (port, http) = (world.port(), world.port());
-    let mut options = NodeOptions {
-        id: 1,
-        port,
-        words: words.iter().map(|word| (*word).to_owned()).collect(),
-    };
-    options
-        .words
-        .extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
+    let mut options = NodeOptions { id: 1, port, words: words.iter().map(|word| (*word).to_owned()).collect() };
+    options.words.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
     let mut node = Node::new(world, options);
     node.start();
     (node, http)
@@ -56,10 +50,7 @@ pub(super) fn get(port: u16, path: &str, login: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{login}Connection: close\r\n\r\n");
     let response = exchange(port, &request);
     let (head, body) = response.split_once("\r\n\r\n").expect("a whole head");
-    assert!(
-        head.contains(&format!("\r\nContent-Length: {}\r\n", body.len())),
-        "{head}"
-    );
+    assert!(head.contains(&format!("\r\nContent-Length: {}\r\n", body.len())), "{head}");
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 
@@ -78,10 +69,7 @@ fn http_has_the_users_of_the_node_and_probes_need_no_login() {
     let world = Lab::bare();
     let (node, http) = ready(&world);
     let (status, text) = get(http, "/metrics", "");
-    assert!(
-        status == 200 && text.contains("\ncfgserver_raft_is_leader 1\n"),
-        "{text}"
-    );
+    assert!(status == 200 && text.contains("\ncfgserver_raft_is_leader 1\n"), "{text}");
     let mut client = node.client();
     for user in [
         &["exporter", "on", ">open-sesame", "+cfg|metrics", "+cfg|status"][..],
@@ -107,17 +95,11 @@ fn http_has_the_users_of_the_node_and_probes_need_no_login() {
     ] {
         let (status, body) = get(http, path, login);
         assert_eq!(status, expected, "{path} {login}: {body}");
-        assert!(
-            status == 200 || !path.starts_with("/v1") || body.starts_with("{\"error\":"),
-            "{body}"
-        );
+        assert!(status == 200 || !path.starts_with("/v1") || body.starts_with("{\"error\":"), "{body}");
     }
     // The node leaves out what the user may not see, and nobody was denied anything for that.
     let denied = client.call(&["ACL", "LOG"]).to_string();
-    assert!(
-        denied.contains("cfg|history") && !denied.contains("cfg|proxies"),
-        "{denied}"
-    );
+    assert!(denied.contains("cfg|history") && !denied.contains("cfg|proxies"), "{denied}");
     let response = exchange(http, "GET /metrics HTTP/1.0\r\n\r\n");
     assert!(response.contains("\r\nWWW-Authenticate: Basic "), "{response}");
 }
@@ -147,11 +129,7 @@ fn a_page_of_another_site_cannot_read_the_fleet_through_loopback() {
 
     let viewer = ["ACL", "SETUSER", "viewer", "on", ">open-sesame", "+cfg|status"];
     assert!(node.call(&viewer).is_ok());
-    assert_eq!(
-        named("/v1/status", "Accept: */*"),
-        401,
-        "a browser must ask for the password"
-    );
+    assert_eq!(named("/v1/status", "Accept: */*"), 401, "a browser must ask for the password");
     assert_eq!(named("/v1/status", INVENTED), 401);
     assert_eq!(named("/v1/status", VIEWER), 200);
 }
@@ -191,13 +169,8 @@ fn probes_work_as_load_balancers_send_them() {
 fn http_shows_status_history_and_changes_as_json() {
     let world = Lab::bare();
     let (node, http) = ready(&world);
-    wait_until("the cluster has a history", SOON, || {
-        get(http, "/v1/history", "").0 == 200
-    });
-    assert!(
-        node.call(&["SENTINEL", "MONITOR", "a/b", "127.0.0.1", "1", "1"])
-            .is_ok()
-    );
+    wait_until("the cluster has a history", SOON, || get(http, "/v1/history", "").0 == 200);
+    assert!(node.call(&["SENTINEL", "MONITOR", "a/b", "127.0.0.1", "1", "1"]).is_ok());
     assert!(node.call(&["SENTINEL", "SET", "a/b", "quorum", "2"]).is_ok());
     assert_eq!(json(http, "/v1/status")["attention"][0]["name"], "a/b");
     assert!(json(http, "/v1/status")["proxies"].is_array());
@@ -209,10 +182,7 @@ fn http_shows_status_history_and_changes_as_json() {
     let plan = json(http, "/v1/drain/127.0.0.1");
     assert_eq!(plan["refused"][0]["kind"], "majority", "{plan}");
     assert!(plan["on-hold"].as_str().unwrap().contains("disabled"), "{plan}");
-    assert!(
-        plan["lines"][0].as_str().unwrap().contains("cannot be drained"),
-        "{plan}"
-    );
+    assert!(plan["lines"][0].as_str().unwrap().contains("cannot be drained"), "{plan}");
     assert!(json(http, "/v1/changes")["drains"].as_array().unwrap().is_empty());
     assert!(json(http, "/v1/changes").is_object());
     assert_eq!(json(http, "/v1/history").as_array().unwrap().len(), 2);
@@ -279,9 +249,7 @@ fn a_node_without_a_majority_is_live_but_not_ready() {
     let words = words.into_iter().chain([format!("127.0.0.1:{http}")]).collect();
     let mut node = Node::new(&world, NodeOptions { id: 1, port, words });
     node.start();
-    wait_until("the node listens", SOON, || {
-        TcpStream::connect(("127.0.0.1", http)).is_ok()
-    });
+    wait_until("the node listens", SOON, || TcpStream::connect(("127.0.0.1", http)).is_ok());
     assert_eq!(get(http, "/live", ""), (200, "live\n".to_owned()));
     assert_eq!(get(http, "/ready", "").0, 503);
     assert_eq!(status_of(http, "OPTIONS /ready HTTP/1.0"), 503);
@@ -299,10 +267,7 @@ fn http_needs_a_port_of_its_own() {
     ] {
         let output = cfgserver().arg("check-config").args(words).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(
-            output.status.code() == Some(1) && said.contains("http-listen"),
-            "{words:?}: {said}"
-        );
+        assert!(output.status.code() == Some(1) && said.contains("http-listen"), "{words:?}: {said}");
     }
 }
 
@@ -313,17 +278,12 @@ fn prometheus_reads_the_metrics_the_rules_and_the_board() {
         return;
     }
     let monitoring = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/monitoring");
-    let tested = Command::new("promtool")
-        .args(["test", "rules", &format!("{monitoring}/alerts.test.yml")])
-        .output()
-        .unwrap();
+    let tested =
+        Command::new("promtool").args(["test", "rules", &format!("{monitoring}/alerts.test.yml")]).output().unwrap();
     assert!(tested.status.success(), "{}", String::from_utf8_lossy(&tested.stdout));
     let world = Lab::bare();
     let (node, http) = ready(&world);
-    assert!(
-        node.call(&["SENTINEL", "MONITOR", "orders", "127.0.0.1", "1", "1"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "MONITOR", "orders", "127.0.0.1", "1", "1"]).is_ok());
     let port = world.port();
     let config = world.folder().join("prometheus.yml");
     let text = format!(
@@ -334,10 +294,7 @@ fn prometheus_reads_the_metrics_the_rules_and_the_board() {
     let mut command = Command::new("prometheus");
     command
         .arg(format!("--config.file={}", config.display()))
-        .arg(format!(
-            "--storage.tsdb.path={}",
-            world.folder().join("prometheus").display()
-        ))
+        .arg(format!("--storage.tsdb.path={}", world.folder().join("prometheus").display()))
         .arg(format!("--web.listen-address=127.0.0.1:{port}"));
     let _prometheus = Process::start(&mut command, &world.folder().join("prometheus.log"));
     let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok() && get(port, "/-/ready", "").0 == 200;

@@ -7,10 +7,7 @@ use cfgserver_test_support::{Cluster, Lab, Node, NodeOptions, SOON, cfgserver, s
 
 use crate::core::backup::{back_up, restore};
 
-const OPTION: [&str; 2] = [
-    "--initial-defaults",
-    "down-after-milliseconds=5000,refused-after-milliseconds=1000",
-];
+const OPTION: [&str; 2] = ["--initial-defaults", "down-after-milliseconds=5000,refused-after-milliseconds=1000"];
 const INITIAL: [&str; 2] = ["5000", "1000"];
 const SENTINEL: [&str; 2] = ["30000", "0"];
 
@@ -66,10 +63,7 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
         "In force: down-after-milliseconds=5000, refused-after-milliseconds=1000, busy-down-after-milliseconds=30000.";
     assert!(said.starts_with("Added group") && said.contains(in_force), "{said}");
     let said = run(&node, &["group", "show", "added"]);
-    assert!(
-        said.contains("refused-after-milliseconds=1000  (initial-defaults)"),
-        "{said}"
-    );
+    assert!(said.contains("refused-after-milliseconds=1000  (initial-defaults)"), "{said}");
 
     // A user's down-after holds for a busy primary too, unless they set its time as well.
     let said = run(&node, &["group", "set", "added", "down-after-milliseconds=5000"]);
@@ -83,17 +77,8 @@ fn the_defaults_of_init_survive_apply_and_restore_and_spare_imported_groups() {
     expect_timings(&node, "added", ["3000", "1000"]);
     assert_eq!(busy_down_after(&node, "added"), "0");
     let defaults = node.call(&["CFG", "GET", "DEFAULTS", "[dr][oe][wf][nu]*"]);
-    let sources = defaults
-        .items()
-        .iter()
-        .map(|row| (row.field("value"), row.field("from")));
-    assert_eq!(
-        Vec::from_iter(sources),
-        [
-            (Some("1000"), Some("initial-defaults")),
-            (Some("3000"), Some("defaults"))
-        ]
-    );
+    let sources = defaults.items().iter().map(|row| (row.field("value"), row.field("from")));
+    assert_eq!(Vec::from_iter(sources), [(Some("1000"), Some("initial-defaults")), (Some("3000"), Some("defaults"))]);
     node.apply_fleet("[defaults]\nparallel-syncs = 2\n");
     expect_timings(&node, "added", INITIAL);
 
@@ -168,9 +153,7 @@ fn peers_that_disagree_and_a_node_that_joins_all_get_the_same_defaults() {
     joining.add_words(&other);
     joining.start();
     wait_until("the node joins", SOON, || {
-        first
-            .call(&["CFG", "NODE", "ADD", "4", &joining.address().to_string()])
-            .is_ok()
+        first.call(&["CFG", "NODE", "ADD", "4", &joining.address().to_string()]).is_ok()
     });
     joining.wait_ready();
     monitor(&joining, "orders", "14");

@@ -29,9 +29,7 @@ fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_se
     assert!(refused.text().contains("requires no authentication"), "{refused}");
     new.set_password("secret");
     ask(&["CFG", "REPLICA", "ADD", "alpha", &address]);
-    wait_until("it has joined", FAILOVER, || {
-        node.call(&["SENTINEL", "REPLICAS", "alpha"]).items().len() == 1
-    });
+    wait_until("it has joined", FAILOVER, || node.call(&["SENTINEL", "REPLICAS", "alpha"]).items().len() == 1);
     let mut client = Client::connect(new.port).unwrap();
     assert!(client.call(&["GET", "born"]).text().starts_with("NOAUTH"));
     assert!(client.call(&["AUTH", "web", "key"]).is_ok());
@@ -49,10 +47,7 @@ fn the_operator_is_warned_if_the_users_of_the_primary_cannot_be_read() {
     let Some(lab) = Lab::open() else { return };
     let node = Cluster::start(&lab, 1).nodes.remove(0);
     let run = |words: &[&str]| {
-        let output = cfgserver()
-            .args(words)
-            .args(["--node", &node.address().to_string()])
-            .output();
+        let output = cfgserver().args(words).args(["--node", &node.address().to_string()]).output();
         shown(&output.unwrap())
     };
     let warning = "denied the ACL users of";
@@ -62,10 +57,7 @@ fn the_operator_is_warned_if_the_users_of_the_primary_cannot_be_read() {
             assert!(primary.call(&["ACL", "SETUSER", "default", "-acl"]).is_ok());
         }
         let [first, second] = [&primary, &new].map(|redis| format!("127.0.0.1:{}", redis.port));
-        assert!(
-            node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &primary.port.to_string(), "1"])
-                .is_ok()
-        );
+        assert!(node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &primary.port.to_string(), "1"]).is_ok());
         wait_until("the node has asked for the users", FAILOVER, || {
             primary.call(&["INFO", "everything"]).text().contains("cmdstat_acl")
                 && node.call(&["CFG", "STATUS", name]).text().contains("hides-users") == is_warned
@@ -93,10 +85,7 @@ fn a_removed_primary_is_listed_as_a_replica_before_it_leaves() {
     assert!(removal.is_ok(), "{removal}");
     let is_listed = || {
         let replicas = node.call(&["SENTINEL", "REPLICAS", "alpha"]);
-        replicas
-            .items()
-            .iter()
-            .any(|replica| replica.field("port") == Some(&former))
+        replicas.items().iter().any(|replica| replica.field("port") == Some(&former))
     };
     wait_until("it is a replica", FAILOVER, is_listed);
     holds_for("it stays one for two polls", Duration::from_secs(2), is_listed);

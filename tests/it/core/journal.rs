@@ -14,10 +14,7 @@ fn stream_of(file: &Path) -> String {
 
 fn warnings(node: &Node) -> Vec<String> {
     let log = node.log_text();
-    log.lines()
-        .filter(|line| line.contains("automatic failover:"))
-        .map(str::to_owned)
-        .collect()
+    log.lines().filter(|line| line.contains("automatic failover:")).map(str::to_owned).collect()
 }
 
 #[test]
@@ -37,9 +34,7 @@ fn an_automatic_failover_is_one_warning_and_only_the_journal_gets_priorities() {
     for node in &cluster.nodes {
         wait_until("the failover ends", SOON, || node.log_text().contains("+failover-end"));
         wait_until("the warning", SOON, || !warnings(node).is_empty());
-        let [warning] = &warnings(node)[..] else {
-            panic!("{}", node.log_text())
-        };
+        let [warning] = &warnings(node)[..] else { panic!("{}", node.log_text()) };
         let promotion = format!("{} is the new primary; unavailable for ", group.members[1].address());
         assert!(warning.contains(&promotion), "{warning}");
     }
@@ -54,13 +49,8 @@ fn a_fatal_error_is_an_error_in_the_journal() {
     let lab = Lab::bare();
     let file = lab.folder().join("journal");
     let mut command = cfgserver();
-    command
-        .args(["serve", "--config", "/does/not/exist"])
-        .env("JOURNAL_STREAM", stream_of(&file));
+    command.args(["serve", "--config", "/does/not/exist"]).env("JOURNAL_STREAM", stream_of(&file));
     let status = command.stderr(File::create(&file).unwrap()).status().unwrap();
     let text = fs::read_to_string(file).unwrap();
-    assert!(
-        status.code() == Some(1) && text.starts_with("<3>cfgserver: cannot read"),
-        "{text}"
-    );
+    assert!(status.code() == Some(1) && text.starts_with("<3>cfgserver: cannot read"), "{text}");
 }

@@ -34,9 +34,7 @@ fn wait_locked_out(cluster: &Cluster) {
         wait_until(&format!("node {} says why", node.id), SOON, || {
             let entry = node.call(&["SENTINEL", "MASTER", "alpha"]);
             let error = entry.field("last-error").unwrap_or_default().to_owned();
-            entry
-                .field("flags")
-                .is_some_and(|flags| flags.starts_with("s_down,master"))
+            entry.field("flags").is_some_and(|flags| flags.starts_with("s_down,master"))
                 && error.starts_with("WRONGPASS")
         });
     }
@@ -50,15 +48,10 @@ fn a_wrong_password_is_shown_and_replaces_no_primary() {
     set(&cluster, WRONG);
     wait_locked_out(&cluster);
     holds_for("it is not taken for dead", Duration::from_secs(3), || {
-        subscribers
-            .iter()
-            .all(|one| one.count("+odown", "") + one.count("+try-failover", "") == 0)
+        subscribers.iter().all(|one| one.count("+odown", "") + one.count("+try-failover", "") == 0)
     });
     let at = cluster.leader();
-    assert!(
-        cluster.nodes[at].log_text().contains("WRONGPASS"),
-        "the log does not say why"
-    );
+    assert!(cluster.nodes[at].log_text().contains("WRONGPASS"), "the log does not say why");
     set(&cluster, RIGHT);
     cluster.wait_healthy(&group);
     for one in &subscribers {
@@ -77,16 +70,9 @@ fn a_wrong_password_is_shown_and_replaces_no_primary() {
         ] {
             told += &node.call(words).to_string();
         }
-        assert!(
-            told.contains("auth-pass ******"),
-            "the event is there, without it: {told}"
-        );
+        assert!(told.contains("auth-pass ******"), "the event is there, without it: {told}");
         for (what, text) in [("answers and events", &told), ("log", &node.log_text())] {
-            assert!(
-                !text.contains("swordfish"),
-                "a password is in {what} of node {}",
-                node.id
-            );
+            assert!(!text.contains("swordfish"), "a password is in {what} of node {}", node.id);
         }
     }
 }
@@ -117,21 +103,12 @@ fn a_primary_that_wants_a_password_of_nodes_that_have_none_is_not_taken_for_dead
     let mut client = Client::connect(primary).unwrap();
     // Who has not said who they are may not even ask.
     assert!(client.call(&["CONFIG", "SET", "requirepass", RIGHT]).is_ok());
-    assert!(
-        client
-            .call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"])
-            .text()
-            .is_empty()
-    );
+    assert!(client.call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).text().is_empty());
     for node in &cluster.nodes {
         wait_until("it says why", SOON, || {
             let entry = node.call(&["SENTINEL", "MASTER", "alpha"]);
-            entry
-                .field("last-error")
-                .is_some_and(|error| error.starts_with("NOAUTH"))
-                && entry
-                    .field("flags")
-                    .is_some_and(|flags| flags.starts_with("s_down,master"))
+            entry.field("last-error").is_some_and(|error| error.starts_with("NOAUTH"))
+                && entry.field("flags").is_some_and(|flags| flags.starts_with("s_down,master"))
         });
     }
     holds_for("it is not taken for dead", Duration::from_secs(2), || {

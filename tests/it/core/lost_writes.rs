@@ -27,9 +27,7 @@ fn scene(world: &Lab, backlog: &str) -> (Cluster, Group) {
 fn write_behind_the_back(cluster: &mut Cluster, group: &mut Group, writes: impl FnOnce(&Redis)) -> u16 {
     let old = group.members[0].port;
     group.members[0].freeze();
-    wait_until("a replica takes over", FAILOVER, || {
-        cluster.nodes[0].primary_of("alpha") != old
-    });
+    wait_until("a replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != old);
     let new = cluster.nodes[0].primary_of("alpha");
     // A replica that still followed the old primary would receive the writes, and lose them too.
     wait_until("the other replicas follow the new primary", FAILOVER, || {
@@ -54,9 +52,7 @@ fn wait_known(cluster: &Cluster, expected: &str) {
     for node in &cluster.nodes {
         wait_until(expected, FAILOVER + Duration::from_secs(5), || {
             let listed = node.call(&["SENTINEL", "MASTER", "alpha"]);
-            listed
-                .field("lost-writes")
-                .is_some_and(|text| text.starts_with(expected))
+            listed.field("lost-writes").is_some_and(|text| text.starts_with(expected))
         });
     }
 }
@@ -76,23 +72,13 @@ fn the_writes_that_a_former_primary_has_alone_are_counted_and_saved() {
     let subscriber = cluster.subscribe().remove(0);
     let new = write_behind_the_back(&mut cluster, &mut group, |old| {
         let mut client = old.client().unwrap();
-        for command in [
-            "SET a 1",
-            "SET a 2",
-            "LPUSH list x y",
-            "SELECT 3",
-            "MSET b 1 c 2",
-            "DEL none",
-        ] {
+        for command in ["SET a 1", "SET a 2", "LPUSH list x y", "SELECT 3", "MSET b 1 c 2", "DEL none"] {
             let words: Vec<&str> = command.split(' ').collect();
             assert!(!client.call(&words).is_error(), "{command}");
         }
     });
     // `DEL` of nothing changes nothing.
-    let bytes: usize = ["SET a 1", "SET a 2", "LPUSH list x y", "MSET b 1 c 2"]
-        .map(size)
-        .iter()
-        .sum();
+    let bytes: usize = ["SET a 1", "SET a 2", "LPUSH list x y", "MSET b 1 c 2"].map(size).iter().sum();
     let expected = format!("4 writes to 4 keys were lost ({bytes} bytes)");
     wait_known(&cluster, &expected);
     group.wait_all_follow(new);
@@ -100,21 +86,12 @@ fn the_writes_that_a_former_primary_has_alone_are_counted_and_saved() {
     assert_eq!(group.at(new).call(&["EXISTS", "a"]).to_string(), "0");
 
     let (code, all) = shown(&lost(&cluster, &[]));
-    assert!(
-        code == 0 && all.contains(&expected) && all.contains("saved on node"),
-        "{all}"
-    );
+    assert!(code == 0 && all.contains(&expected) && all.contains("saved on node"), "{all}");
     let (_, keys) = shown(&lost(&cluster, &["alpha"]));
-    assert!(
-        keys.contains("db0 a: 2 writes, last SET a 2") && keys.contains("db3 c: 1 write"),
-        "{keys}"
-    );
+    assert!(keys.contains("db0 a: 2 writes, last SET a 2") && keys.contains("db3 c: 1 write"), "{keys}");
     let (_, json) = shown(&lost(&cluster, &["alpha", "--json"]));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!(
-        (json[0]["writes"].as_u64(), json[0]["changed"][0]["key"].as_str()),
-        (Some(4), Some("a"))
-    );
+    assert_eq!((json[0]["writes"].as_u64(), json[0]["changed"][0]["key"].as_str()), (Some(4), Some("a")));
     let commands = lost(&cluster, &["alpha", "--commands"]).stdout;
     let mut client = group.at(new).client().unwrap();
     client.send_bytes(&commands).unwrap();
@@ -123,10 +100,7 @@ fn the_writes_that_a_former_primary_has_alone_are_counted_and_saved() {
 
     let (_, history) = shown(&{
         let node = format!("127.0.0.1:{}", cluster.nodes[2].port);
-        cfgserver()
-            .args(["history", "alpha", "--node", &node])
-            .output()
-            .unwrap()
+        cfgserver().args(["history", "alpha", "--node", &node]).output().unwrap()
     });
     assert!(history.contains(&expected), "{history}");
 }
@@ -169,9 +143,7 @@ fn what_cannot_be_counted_is_said_with_its_reason() {
     assert!(text.contains("its replication backlog is too short"), "{text}");
 
     group.at(new).kill();
-    wait_until("a replica takes over", FAILOVER, || {
-        cluster.nodes[0].primary_of("alpha") != new
-    });
+    wait_until("a replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != new);
     group.at(new).restart();
     wait_known(&cluster, "what was lost is unknown: it was restarted");
     let last = cluster.nodes[0].primary_of("alpha");
@@ -186,9 +158,7 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     cluster.start_all();
     let mut group = Group::start_with(&world, "alpha", 1, &["appendonly yes", "rename-command CONFIG \"\""]);
     cluster.monitor(&group, DOWN_AFTER_MS);
-    let new = write_behind_the_back(&mut cluster, &mut group, |old| {
-        assert!(old.call(&["SET", "a", "1"]).is_ok())
-    });
+    let new = write_behind_the_back(&mut cluster, &mut group, |old| assert!(old.call(&["SET", "a", "1"]).is_ok()));
     wait_known(&cluster, "1 write");
     group.wait_all_follow(new);
 
@@ -197,8 +167,5 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     group.members[0].restart();
     assert!(group.members[0].call(&["SET", "b", "1"]).is_ok());
     cluster.nodes[0].thaw();
-    wait_known(
-        &cluster,
-        "what was lost is unknown: it was restarted, and has taken 1 request since",
-    );
+    wait_known(&cluster, "what was lost is unknown: it was restarted, and has taken 1 request since");
 }

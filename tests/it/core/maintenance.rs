@@ -34,10 +34,7 @@ fn field(node: &Node, name: &str) -> String {
 fn explained(node: &Node, start: &str) -> String {
     let answer = node.call(&["CFG", "EXPLAIN", "alpha"]);
     let lines = answer.items().iter().map(|line| line.text().to_owned());
-    lines
-        .into_iter()
-        .find(|line| line.starts_with(start))
-        .unwrap_or_default()
+    lines.into_iter().find(|line| line.starts_with(start)).unwrap_or_default()
 }
 
 fn switches(subscribers: &[Subscriber]) -> usize {
@@ -93,16 +90,9 @@ fn it_is_on_again_at_its_end_with_the_outage_as_it_stands_timed() {
         one.wait("+set", "master alpha", SOON);
     }
     let until = field(&cluster.nodes[1], "automatic-failover");
-    let end: u64 = until
-        .strip_prefix("until ")
-        .and_then(|end| end.parse().ok())
-        .expect("an end");
+    let end: u64 = until.strip_prefix("until ").and_then(|end| end.parse().ok()).expect("an end");
     let listed = cluster.nodes[2].call(&["CFG", "GROUPS"]);
-    assert_eq!(
-        listed.items()[0].field("failover"),
-        Some(until.as_str()),
-        "as SET takes it"
-    );
+    assert_eq!(listed.items()[0].field("failover"), Some(until.as_str()), "as SET takes it");
     group.members[0].kill();
     for one in &subscribers {
         one.wait("+odown", "master alpha", FAILOVER);
@@ -120,11 +110,7 @@ fn it_is_on_again_at_its_end_with_the_outage_as_it_stands_timed() {
     }
     // Not after another down-after, nor after a failover-timeout.
     let late_ms = unix_ms().saturating_sub(end * 1000);
-    bench_limit(
-        "the failover after the end",
-        Duration::from_millis(late_ms),
-        Duration::from_secs(5),
-    );
+    bench_limit("the failover after the end", Duration::from_millis(late_ms), Duration::from_secs(5));
     assert_eq!(field(&cluster.nodes[0], "automatic-failover"), "on");
 }
 
@@ -156,12 +142,7 @@ fn off_leaves_failover_to_operators_and_repairs_nobody() {
     wait_until("the nodes see it as a master", FAILOVER, || {
         let listed = cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
         let is_it = |one: &&cfgserver_test_support::Value| one.field("port") == Some(old.to_string().as_str());
-        listed
-            .items()
-            .iter()
-            .find(is_it)
-            .and_then(|one| one.field("role-reported"))
-            == Some("master")
+        listed.items().iter().find(is_it).and_then(|one| one.field("role-reported")) == Some("master")
     });
     holds_for("it is left alone", WHILE, || group.at(old).info("role") == "master");
     turn(&cluster.nodes[2], &["on"]);
@@ -174,28 +155,12 @@ fn an_end_in_the_past_or_far_away_is_refused_and_nothing_changes() {
     let world = Lab::bare();
     let node = Node::alone(&world);
     let mut client = Client::connect(node.port).unwrap();
-    assert!(
-        client
-            .call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", "11", "1"])
-            .is_ok()
-    );
+    assert!(client.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", "11", "1"]).is_ok());
     for (words, refusal) in [
-        (
-            &["until", "1"][..],
-            "ERR Invalid argument '1' for SENTINEL SET 'failover'",
-        ),
-        (
-            &["until", "+9999d"][..],
-            "ERR Invalid argument '+9999d' for SENTINEL SET 'failover'",
-        ),
-        (
-            &["maybe"][..],
-            "ERR Invalid argument 'maybe' for SENTINEL SET 'failover'",
-        ),
-        (
-            &["until"][..],
-            "ERR Unknown option or number of arguments for SENTINEL SET 'failover'",
-        ),
+        (&["until", "1"][..], "ERR Invalid argument '1' for SENTINEL SET 'failover'"),
+        (&["until", "+9999d"][..], "ERR Invalid argument '+9999d' for SENTINEL SET 'failover'"),
+        (&["maybe"][..], "ERR Invalid argument 'maybe' for SENTINEL SET 'failover'"),
+        (&["until"][..], "ERR Unknown option or number of arguments for SENTINEL SET 'failover'"),
     ] {
         let words = [&["SENTINEL", "SET", "alpha", "quorum", "1", "failover"], words].concat();
         assert_eq!(client.call(&words).text(), refusal);

@@ -86,14 +86,7 @@ fn what_a_node_announces_is_told_by_the_others_also_after_a_restart() {
     let world = Lab::bare();
     let mut cluster = Cluster::start(&world, 3);
     ok(&cluster.nodes[0].call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", "11", "2"]));
-    let announced = [
-        "announce-ip",
-        "db.example",
-        "announce-port",
-        "7000",
-        "resolve-hostnames",
-        "yes",
-    ];
+    let announced = ["announce-ip", "db.example", "announce-port", "7000", "resolve-hostnames", "yes"];
     ok(&cluster.nodes[1].call(&[&["SENTINEL", "CONFIG", "SET"][..], &announced].concat()));
     let listed = |node: &Node| {
         let entries = node.try_call(&["SENTINEL", "SENTINELS", "alpha"]);
@@ -107,16 +100,12 @@ fn what_a_node_announces_is_told_by_the_others_also_after_a_restart() {
         answer.is_some_and(|answer| answer.field("resolve-hostnames") == Some("yes"))
     };
     for at in [0, 2] {
-        wait_until("the others tell it", SOON, || {
-            listed(&cluster.nodes[at]) && shared(&cluster.nodes[at])
-        });
+        wait_until("the others tell it", SOON, || listed(&cluster.nodes[at]) && shared(&cluster.nodes[at]));
     }
     cluster.nodes[0].terminate();
     cluster.nodes[0].start();
     cluster.nodes[0].wait_ready();
-    wait_until("it is told after a restart", SOON, || {
-        listed(&cluster.nodes[0]) && shared(&cluster.nodes[0])
-    });
+    wait_until("it is told after a restart", SOON, || listed(&cluster.nodes[0]) && shared(&cluster.nodes[0]));
 }
 
 #[test]
@@ -143,11 +132,7 @@ fn debug_changes_the_period_of_info_and_what_new_groups_begin_with() {
         other => panic!("{other:?}"),
     };
     wait_until("both are cached", SOON, || {
-        cached()
-            .iter()
-            .filter(|entry| entry.items().get(1) != Some(&Value::Null))
-            .count()
-            == 2
+        cached().iter().filter(|entry| entry.items().get(1) != Some(&Value::Null)).count() == 2
     });
     let mut seen_younger = 0;
     let mut last = [i64::MAX; 2];

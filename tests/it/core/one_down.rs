@@ -43,10 +43,7 @@ fn a_cluster_of_three_with_one_node_down_answers_every_shared_transcript() {
 /// What is expected of a Sentinel that is alone, as one of three says it of which one is down.
 fn of_three(step: &Step) -> String {
     let request = step.request().expect("a request").0;
-    let words: Vec<String> = request
-        .iter()
-        .map(|word| String::from_utf8_lossy(word).to_ascii_uppercase())
-        .collect();
+    let words: Vec<String> = request.iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match (words.as_slice(), step.expected.as_str()) {
         (["SENTINEL", "SENTINELS", ..], r"*0\r\n") => r"*2\r\n{}".to_owned(),
@@ -74,12 +71,8 @@ fn forget(node: &Node) {
         let name = listed.field("name").unwrap();
         assert!(client.call(&["SENTINEL", "REMOVE", name]).is_ok());
     }
-    let settings = [
-        ["resolve-hostnames", "no"],
-        ["announce-hostnames", "no"],
-        ["announce-ip", ""],
-        ["announce-port", "0"],
-    ];
+    let settings =
+        [["resolve-hostnames", "no"], ["announce-hostnames", "no"], ["announce-ip", ""], ["announce-port", "0"]];
     for [name, value] in settings {
         let answer = client.call(&["SENTINEL", "CONFIG", "SET", name, value]);
         assert!(answer.is_ok(), "{name}: {answer}");

@@ -12,14 +12,7 @@ fn idle_clients_leave_descriptors_to_the_database_and_to_instances() {
     const ALLOWED: u64 = 300;
     const FOR_TABLES: u64 = 48;
     let Some(world) = Lab::open() else { return };
-    let mut node = Node::new(
-        &world,
-        NodeOptions {
-            id: 1,
-            port: world.port(),
-            words: Vec::new(),
-        },
-    );
+    let mut node = Node::new(&world, NodeOptions { id: 1, port: world.port(), words: Vec::new() });
     node.limit_open_files(ALLOWED);
     node.start();
     node.wait_ready();
@@ -28,10 +21,7 @@ fn idle_clients_leave_descriptors_to_the_database_and_to_instances() {
         let count: u64 = node.info("maxclients").parse().unwrap_or(0);
         (50..ALLOWED - FOR_TABLES).contains(&count)
     });
-    assert!(
-        node.log_text().contains("open file limit is too low"),
-        "it is not logged"
-    );
+    assert!(node.log_text().contains("open file limit is too low"), "it is not logged");
     let idle: Vec<TcpStream> = (0..2 * ALLOWED).map(|_| node.client().stream()).collect();
     // Its first request is read, and answered.
     let refused = node.call(&["CLIENT", "ID"]);
@@ -39,11 +29,7 @@ fn idle_clients_leave_descriptors_to_the_database_and_to_instances() {
     // An instance that is added now is watched all the same.
     let group = Group::start(&world, "alpha", 1);
     let port = group.members[0].port.to_string();
-    assert!(
-        operator
-            .call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"])
-            .is_ok()
-    );
+    assert!(operator.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"]).is_ok());
     wait_until("the group is seen", SOON, || {
         let entry = operator.call(&["SENTINEL", "MASTER", "alpha"]);
         entry.field("flags") == Some("master") && entry.field("num-slaves") == Some("1")
@@ -72,9 +58,7 @@ fn nodes_that_cannot_open_a_socket_do_not_take_a_primary_for_dead() {
     };
     let mut entries = || -> Vec<Value> {
         let asked = clients.iter_mut();
-        asked
-            .map(|client| client.call(&["SENTINEL", "MASTER", "alpha"]))
-            .collect()
+        asked.map(|client| client.call(&["SENTINEL", "MASTER", "alpha"])).collect()
     };
     wait_until("the nodes say why they do not see it", SOON, || {
         cut_off();
@@ -85,9 +69,7 @@ fn nodes_that_cannot_open_a_socket_do_not_take_a_primary_for_dead() {
     });
     holds_for("it is not taken for dead", Duration::from_secs(3), || {
         cut_off();
-        entries()
-            .iter()
-            .all(|entry| entry.field("flags").is_some_and(|flags| !flags.contains("down")))
+        entries().iter().all(|entry| entry.field("flags").is_some_and(|flags| !flags.contains("down")))
     });
     for (node, limit) in cluster.nodes.iter().zip(before) {
         node.set_open_files(limit);

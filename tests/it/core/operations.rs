@@ -34,10 +34,7 @@ fn a_monitor_with_the_first_arguments_is_fine_after_a_switch_too() {
     cluster.wait_primary("alpha", new);
     group.wait_all_follow(new);
     let node = &cluster.nodes[0];
-    assert!(
-        monitor(node, "alpha", old, "1").is_ok(),
-        "the arguments of the first MONITOR"
-    );
+    assert!(monitor(node, "alpha", old, "1").is_ok(), "the arguments of the first MONITOR");
     assert!(monitor(node, "alpha", new, "1").is_ok(), "the current address");
     assert_eq!(node.primary_of("alpha"), new);
 }
@@ -91,9 +88,7 @@ fn ckquorum_tells_whether_a_failover_could_be_decided() {
     assert!(monitor(&cluster.nodes[0], "alpha", 11, "2").is_ok());
     let check = |node: &Node| node.call(&["SENTINEL", "CKQUORUM", "alpha"]);
     cluster.wait_primary("alpha", 11);
-    wait_until("three nodes are enough", SOON, || {
-        check(&cluster.nodes[0]).text().starts_with("OK 3 usable")
-    });
+    wait_until("three nodes are enough", SOON, || check(&cluster.nodes[0]).text().starts_with("OK 3 usable"));
     set(&mut cluster.nodes[0].client(), "alpha", "quorum", 4);
     wait_until("a quorum above the electorate cannot be reached", SOON, || {
         check(&cluster.nodes[0]).text().starts_with("NOQUORUM 3 usable")
@@ -102,14 +97,10 @@ fn ckquorum_tells_whether_a_failover_could_be_decided() {
     let leader = cluster.leader();
     cluster.nodes[leader].kill();
     let next = cluster.leader();
-    wait_until("two are still enough", SOON, || {
-        check(&cluster.nodes[next]).text().starts_with("OK 2 usable")
-    });
+    wait_until("two are still enough", SOON, || check(&cluster.nodes[next]).text().starts_with("OK 2 usable"));
     cluster.nodes[next].kill();
     let last = (0..3).find(|at| *at != leader && *at != next).unwrap();
-    wait_until("one is not", SOON, || {
-        check(&cluster.nodes[last]).text().starts_with("NOQUORUM 1 usable")
-    });
+    wait_until("one is not", SOON, || check(&cluster.nodes[last]).text().starts_with("NOQUORUM 1 usable"));
 }
 
 #[test]
@@ -133,10 +124,7 @@ fn reset_drops_replicas_that_are_gone_and_keeps_those_that_are_there() {
     group.members[2].kill();
     wait_until("the dead replica is marked", FAILOVER, || {
         let listed = cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
-        listed
-            .items()
-            .iter()
-            .any(|one| one.field("flags").is_some_and(|flags| flags.contains("s_down")))
+        listed.items().iter().any(|one| one.field("flags").is_some_and(|flags| flags.contains("s_down")))
     });
     let answer = cluster.nodes[1].call(&["SENTINEL", "RESET", "al*"]);
     assert_eq!(answer, Value::Integer(1));
@@ -182,10 +170,7 @@ fn a_new_replica_is_found_and_listed_by_every_node() {
     group.members.push(new);
     // Replicas are read from the primary's INFO, which is asked every ten seconds.
     wait_until("every node lists it", FAILOVER, || {
-        cluster
-            .nodes
-            .iter()
-            .all(|node| node.call(&["SENTINEL", "REPLICAS", "alpha"]).items().len() == 2)
+        cluster.nodes.iter().all(|node| node.call(&["SENTINEL", "REPLICAS", "alpha"]).items().len() == 2)
     });
     cluster.wait_healthy(&group);
 }
@@ -197,15 +182,7 @@ fn settings_hold_on_every_node_and_are_told() {
     assert!(monitor(&cluster.nodes[0], "alpha", 11, "2").is_ok());
     cluster.wait_primary("alpha", 11);
     let subscribers = cluster.subscribe();
-    let words = [
-        "SENTINEL",
-        "SET",
-        "alpha",
-        "down-after-milliseconds",
-        "5000",
-        "parallel-syncs",
-        "3",
-    ];
+    let words = ["SENTINEL", "SET", "alpha", "down-after-milliseconds", "5000", "parallel-syncs", "3"];
     assert!(cluster.nodes[2].call(&words).is_ok());
     for (node, one) in cluster.nodes.iter().zip(&subscribers) {
         one.wait("+set", "master alpha 127.0.0.1 11 down-after-milliseconds 5000", SOON);
@@ -229,10 +206,7 @@ fn info_has_the_layout_that_old_proxies_read_by_position() {
     assert!(lines[3].starts_with("sentinel_running_scripts:"));
     assert!(lines[4].starts_with("sentinel_scripts_queue_length:"));
     assert!(lines[5].starts_with("master0:name=shard-1,status="), "{text}");
-    assert!(
-        lines[5].contains(",address=127.0.0.1:11,slaves=0,sentinels=1"),
-        "{text}"
-    );
+    assert!(lines[5].contains(",address=127.0.0.1:11,slaves=0,sentinels=1"), "{text}");
     assert!(text.contains("cfgserver_groups:1"), "{text}");
 }
 

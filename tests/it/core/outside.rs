@@ -32,24 +32,15 @@ fn the_outside_port_has_outside_addresses_in_replies_and_events() {
     let [first, second] = [0, 1].map(|at| group.members[at].address());
     let set = |pairs: String| node.run(&["group", "set", "alpha", &format!("outside-addresses={pairs}")]);
     let ask = |what: &str| Client::connect(port).unwrap().call(&["SENTINEL", what, "alpha"]);
-    assert_eq!(
-        words(&ask("GET-MASTER-ADDR-BY-NAME")),
-        format!("127.0.0.1 {}", first.port())
-    );
+    assert_eq!(words(&ask("GET-MASTER-ADDR-BY-NAME")), format!("127.0.0.1 {}", first.port()));
     let inside = Subscriber::everything(node.port);
     let mut lister = Client::connect(port).unwrap();
     lister.call(&["SENTINEL", "MASTERS"]);
     let outside = Subscriber::open(lister, "*");
 
     assert_eq!(set(format!("{first}=db.example:7001")).0, 0);
-    outside.wait(
-        "+switch-master",
-        &format!("alpha 127.0.0.1 {} db.example 7001", first.port()),
-        SOON,
-    );
-    wait_until("status names the other member", SOON, || {
-        node.run(&["status"]).1.contains("no outside address")
-    });
+    outside.wait("+switch-master", &format!("alpha 127.0.0.1 {} db.example 7001", first.port()), SOON);
+    wait_until("status names the other member", SOON, || node.run(&["status"]).1.contains("no outside address"));
     for taken in ["DB.example:7001".to_owned(), "no port".to_owned()] {
         let (code, text) = set(format!("{second}={taken}"));
         assert!(code != 0 && text.contains(&taken.to_lowercase()), "{text}");
@@ -61,23 +52,14 @@ fn the_outside_port_has_outside_addresses_in_replies_and_events() {
     let fields = ["name", "master-host", "master-port"].map(|name| replicas.items()[0].field(name).unwrap());
     assert_eq!(fields, ["192.0.2.1:7002", "db.example", "7001"]);
     wait_until("the other nodes have stored their addresses", SOON, || {
-        ask("SENTINELS")
-            .items()
-            .iter()
-            .filter(|other| other.field("ip") == Some("gate.example"))
-            .count()
-            == 2
+        ask("SENTINELS").items().iter().filter(|other| other.field("ip") == Some("gate.example")).count() == 2
     });
     assert_eq!(node.primary_of("alpha"), first.port());
 
     let events = Subscriber::everything(port);
     assert_eq!(node.run(&["switchover", "alpha", "--yes"]).0, 0);
     events.wait("+switch-master", "alpha db.example 7001 192.0.2.1 7002", FAILOVER);
-    events.wait(
-        "+slave",
-        "slave db.example:7001 db.example 7001 @ alpha 192.0.2.1 7002",
-        SOON,
-    );
+    events.wait("+slave", "slave db.example:7001 db.example 7001 @ alpha 192.0.2.1 7002", SOON);
     inside.wait("+switch-master", "alpha 127.0.0.1", SOON);
     assert_eq!(inside.count("+switch-master", ""), 1);
 
@@ -87,9 +69,7 @@ fn the_outside_port_has_outside_addresses_in_replies_and_events() {
     events.wait("+switch-master", "alpha 192.0.2.1 7002 192.0.2.1 7003", SOON);
 
     assert!(node.call(&["SENTINEL", "CONFIG", "SET", "outside-address", ""]).is_ok());
-    wait_until("status names the node", SOON, || {
-        node.run(&["status"]).1.contains("1 node has no outside address")
-    });
+    wait_until("status names the node", SOON, || node.run(&["status"]).1.contains("1 node has no outside address"));
 }
 
 #[test]

@@ -10,24 +10,13 @@ fn files(group: &Group) -> Vec<String> {
 }
 
 fn wait_whole(cluster: &mut Cluster, group: &Group) {
-    wait_until(
-        "all replicate from the published primary, and have the key",
-        2 * SOON,
-        || {
-            let primary = cluster.nodes[0].primary_of("alpha");
-            group.members.iter().all(|redis| {
-                let has_role = if redis.port == primary {
-                    redis.info("role") == "master"
-                } else {
-                    redis.follows(primary)
-                };
-                has_role
-                    && redis
-                        .try_call(&["GET", "key"])
-                        .is_some_and(|value| value.to_string().contains("kept"))
-            })
-        },
-    );
+    wait_until("all replicate from the published primary, and have the key", 2 * SOON, || {
+        let primary = cluster.nodes[0].primary_of("alpha");
+        group.members.iter().all(|redis| {
+            let has_role = if redis.port == primary { redis.info("role") == "master" } else { redis.follows(primary) };
+            has_role && redis.try_call(&["GET", "key"]).is_some_and(|value| value.to_string().contains("kept"))
+        })
+    });
     cluster.wait_healthy(group);
 }
 

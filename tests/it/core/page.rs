@@ -41,10 +41,7 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
 
     browser.resize(360, 640);
     browser.visit(&format!("http://{http}/"));
-    browser.wait_for_all(&[
-        "OK: nothing needs attention",
-        "quiet: failover off, admin1, \"<b>müde</b> & \"so\"\"",
-    ]);
+    browser.wait_for_all(&["OK: nothing needs attention", "quiet: failover off, admin1, \"<b>müde</b> & \"so\"\""]);
 
     primary.kill();
     browser.wait_for_all(&["DEGRADED: ", "cannot fail over", " failed over "]);
@@ -52,33 +49,19 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     map::commands_work(&browser);
     browser.follow(HOSTILE);
     let switch = format!("{from} → {to}");
-    browser.wait_for_all(&[
-        HOSTILE,
-        &switch,
-        ": clients are directed to ",
-        "down for ",
-        "no healthy replica",
-    ]);
+    browser.wait_for_all(&[HOSTILE, &switch, ": clients are directed to ", "down for ", "no healthy replica"]);
     let markup = browser.run("return document.querySelectorAll('img, main b b').length + document.title");
     assert!(markup.as_str().unwrap().starts_with("0DEGRADED"), "{markup}");
 
     // The plan of a drain changes nothing.
     browser.follow(&to);
-    browser.wait_for_all(&[
-        "Can it be rebooted?",
-        "not now",
-        "has no replica that can take over",
-        HOSTILE,
-    ]);
+    browser.wait_for_all(&["Can it be rebooted?", "not now", "has no replica that can take over", HOSTILE]);
     browser.back();
     browser.wait_for(": clients are directed to ");
     browser.run("location.hash = ''");
     browser.resize(1280, 900);
     browser.wait_for_all(&["Last failover", "cfgserver 0."]);
-    assert!(
-        !browser.text().contains("Maintenance\n"),
-        "an empty section is left out"
-    );
+    assert!(!browser.text().contains("Maintenance\n"), "an empty section is left out");
     browser.resize(360, 640);
 
     search(&browser);
@@ -87,12 +70,7 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }
-    browser.wait_for_all(&[
-        "NO LEADER",
-        "Showing data from",
-        "Start them with:",
-        "systemctl start cfgserver",
-    ]);
+    browser.wait_for_all(&["NO LEADER", "Showing data from", "Start them with:", "systemctl start cfgserver"]);
     incidents::assert_banner(&browser, incidents::RED);
     cluster.nodes[0].kill();
     browser.wait_for_all(&["NO RESPONSE from the node", "Showing data from", "quiet"]);
@@ -122,16 +100,10 @@ fn slow_link(browser: &Browser) {
            return new Response(new ReadableStream({ pull }), reply);
          }",
     );
-    browser.wait_for_all(&[
-        "SLOW CONNECTION to the node",
-        "Showing data from",
-        "Still receiving the next response.",
-    ]);
+    browser.wait_for_all(&["SLOW CONNECTION to the node", "Showing data from", "Still receiving the next response."]);
     browser.run("window.isSlow = false");
     browser.wait_for("Recent changes and failovers");
-    wait_until("the page is new again", SOON, || {
-        !browser.text().contains("SLOW CONNECTION")
-    });
+    wait_until("the page is new again", SOON, || !browser.text().contains("SLOW CONNECTION"));
 }
 
 /// What is typed is found, and what the reader unfolds stays so while the page is refreshed.

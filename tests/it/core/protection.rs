@@ -98,9 +98,7 @@ fn an_explicit_option_wins_on_its_node_and_every_status_says_so() {
     first.wait_ready();
     let open = join(&lab, &first, 3, &["--protected", "no"]);
     assert_eq!([&first, &open].map(|node| node.info("protected")), ["1", "0"]);
-    wait_until("both report it", SOON, || {
-        [&first, &open].into_iter().all(reports_a_difference)
-    });
+    wait_until("both report it", SOON, || [&first, &open].into_iter().all(reports_a_difference));
 }
 
 #[test]

@@ -41,24 +41,15 @@ fn with_contact_a_node_without_a_majority_says_that_it_is_loading_and_heals() {
     let world = Lab::bare();
     let mut cluster = cluster(&world, &["--read-policy", "contact"]);
     for survivor_leads in [true, false] {
-        let survivor = if survivor_leads {
-            cluster.leader()
-        } else {
-            cluster.followers()[0]
-        };
+        let survivor = if survivor_leads { cluster.leader() } else { cluster.followers()[0] };
         let mut client = cluster.nodes[survivor].client();
         let mut subscriber = cluster.nodes[survivor].client();
         assert!(!subscriber.call(&["SUBSCRIBE", "+switch-master"]).is_error());
         kill_all_but(&mut cluster, survivor);
-        wait_until("lookups are refused", SOON, || {
-            client.call(LOOKUP).text().starts_with("LOADING ")
-        });
+        wait_until("lookups are refused", SOON, || client.call(LOOKUP).text().starts_with("LOADING "));
         for refused in [LOOKUP, &["SENTINEL", "MASTERS"], &["INFO", "sentinel"]] {
             let answer = client.call(refused);
-            assert!(
-                answer.is_error() && answer.text().starts_with("LOADING "),
-                "{refused:?}: {answer}"
-            );
+            assert!(answer.is_error() && answer.text().starts_with("LOADING "), "{refused:?}: {answer}");
         }
         // Never a close, and what needs no majority goes on.
         assert_eq!(client.call(&["PING"]).text(), "PONG");
@@ -66,11 +57,7 @@ fn with_contact_a_node_without_a_majority_says_that_it_is_loading_and_heals() {
         assert!(!subscriber.call(&["PING"]).is_error());
         start_all_but(&mut cluster, survivor);
         wait_until("lookups are answered again, on the same connection", SOON, || {
-            client
-                .call(LOOKUP)
-                .items()
-                .get(1)
-                .is_some_and(|port| port.text() == "11")
+            client.call(LOOKUP).items().get(1).is_some_and(|port| port.text() == "11")
         });
         cluster.wait_primary("alpha", 11);
     }
@@ -85,9 +72,7 @@ fn by_default_a_node_without_a_majority_answers_what_it_has_applied() {
     let node = &cluster.nodes[survivor];
     wait_until("the leader has been silent for long", SOON, || {
         assert_eq!(node.primary_of("alpha"), 11);
-        node.info("raft_contact_ms")
-            .parse::<u64>()
-            .is_ok_and(|silent_ms| silent_ms > LONG_MS)
+        node.info("raft_contact_ms").parse::<u64>().is_ok_and(|silent_ms| silent_ms > LONG_MS)
     });
     assert!(!node.call(&["INFO", "sentinel"]).is_error());
 }

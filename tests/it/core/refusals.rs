@@ -16,13 +16,9 @@ fn a_primary_that_cannot_save_is_replaced_made_a_replica_and_loses_its_clients()
     fs::create_dir(world.folder().join(format!("redis-{old}/dump.rdb"))).unwrap();
     assert!(client.call(&["CONFIG", "SET", "save", "3600 100000"]).is_ok());
     client.call(&["BGSAVE"]);
-    wait_until("the save has failed", SOON, || {
-        client.call(&["PING"]).text().starts_with("MISCONF")
-    });
+    wait_until("the save has failed", SOON, || client.call(&["PING"]).text().starts_with("MISCONF"));
     cluster.wait_primary("alpha", new);
-    wait_until("the old primary follows the new one", FAILOVER, || {
-        group.members[0].follows(new)
-    });
+    wait_until("the old primary follows the new one", FAILOVER, || group.members[0].follows(new));
     client.read_to_close(SOON).unwrap();
     group.wait_all_follow(new);
 }
@@ -53,24 +49,16 @@ fn missing_permissions_are_shown_before_a_planned_failover() {
     }
     let leader = cluster.leader();
     wait_until("the leader has logged it", SOON, || {
-        cluster.nodes[leader]
-            .log_text()
-            .contains("CLIENT PAUSE (a switchover needs")
+        cluster.nodes[leader].log_text().contains("CLIENT PAUSE (a switchover needs")
     });
     cluster.wait_healthy(&group);
     let answer = cluster.nodes[0].call(&["SENTINEL", "FAILOVER", "alpha"]);
-    assert_eq!(
-        answer.text(),
-        "OK",
-        "clients compare the reply; the warning is in SENTINEL MASTER"
-    );
+    assert_eq!(answer.text(), "OK", "clients compare the reply; the warning is in SENTINEL MASTER");
     let new = group.members[1].port;
     cluster.wait_primary("alpha", new);
     group.wait_all_follow(new);
     log_in(&cluster, "enough");
     for node in 0..cluster.nodes.len() {
-        wait_until("nothing is missing any more", SOON, || {
-            warning(&cluster, node).is_empty()
-        });
+        wait_until("nothing is missing any more", SOON, || warning(&cluster, node).is_empty());
     }
 }

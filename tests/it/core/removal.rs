@@ -23,9 +23,7 @@ fn quorum_of(node: &Node) -> Option<String> {
 fn writes(through: &Node, other: &Node, quorum: u64) {
     set(&mut through.client(), "alpha", "quorum", quorum);
     for node in [through, other] {
-        wait_until("both have the write", SOON, || {
-            quorum_of(node) == Some(quorum.to_string())
-        });
+        wait_until("both have the write", SOON, || quorum_of(node) == Some(quorum.to_string()));
     }
 }
 
@@ -53,9 +51,7 @@ fn a_living_node_stays_until_the_dead_one_is_removed() {
     let answer = remove(other, dead_id);
     assert!(answer.is_ok(), "{answer}");
     for node in [leader, other] {
-        wait_until("the dead one is out", SOON, || {
-            !members(node).contains(&dead_id.to_string())
-        });
+        wait_until("the dead one is out", SOON, || !members(node).contains(&dead_id.to_string()));
     }
     writes(leader, other, 2);
     writes(other, leader, 1);
@@ -78,9 +74,7 @@ fn a_node_starts_again_when_all_others_were_replaced_at_their_addresses() {
         new.start();
         let address = format!("127.0.0.1:{port}");
         wait_until("the new node is added", SOON, || {
-            cluster.nodes[0]
-                .call(&["CFG", "NODE", "ADD", &id.to_string(), &address])
-                .is_ok()
+            cluster.nodes[0].call(&["CFG", "NODE", "ADD", &id.to_string(), &address]).is_ok()
         });
         new.wait_ready();
         cluster.nodes[place] = new;

@@ -2,18 +2,11 @@
 
 use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, Value, wait_for};
 
-const RENAMED: [(&str, &str); 3] = [
-    ("CONFIG", "own-config"),
-    ("SLAVEOF", "own-slaveof"),
-    ("CLIENT", "own-client"),
-];
+const RENAMED: [(&str, &str); 3] = [("CONFIG", "own-config"), ("SLAVEOF", "own-slaveof"), ("CLIENT", "own-client")];
 
 /// A monitored group whose members have these names for commands.
 fn scene(world: &Lab) -> (Cluster, Group) {
-    let lines: Vec<String> = RENAMED
-        .iter()
-        .map(|(usual, own)| format!("rename-command {usual} {own}"))
-        .collect();
+    let lines: Vec<String> = RENAMED.iter().map(|(usual, own)| format!("rename-command {usual} {own}")).collect();
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     let mut cluster = Cluster::start(world, 3);
     let group = Group::start_with(world, "alpha", 1, &lines);

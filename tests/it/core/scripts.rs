@@ -19,10 +19,7 @@ impl Script {
     fn new(world: &Lab, name: &str, rest: &str) -> Self {
         let path = world.folder().join(format!("{name}.sh"));
         let told = world.folder().join(format!("{name}.told"));
-        let text = format!(
-            "#!/bin/sh\ntold='{}'\n(IFS='|'; echo \"$*\" >> \"$told\")\n{rest}\n",
-            told.display()
-        );
+        let text = format!("#!/bin/sh\ntold='{}'\n(IFS='|'; echo \"$*\" >> \"$told\")\n{rest}\n", told.display());
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         let path = path.to_string_lossy().into_owned();
@@ -41,9 +38,7 @@ impl Script {
     /// Waits until it was told this so many times.
     #[track_caller]
     fn wait(&self, line: &str, times: usize) {
-        wait_until(&format!("{times} times {line} in {:?}", self.lines()), FAILOVER, || {
-            self.count(line) >= times
-        });
+        wait_until(&format!("{times} times {line} in {:?}", self.lines()), FAILOVER, || self.count(line) >= times);
     }
 }
 
@@ -70,19 +65,13 @@ fn set(node: &Node, option: &str, value: &str) {
 
 /// A node alone, with a group that nobody serves, and a script for its events.
 fn alone(world: &Lab, notify: &Script) -> Node {
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: ["--deny-scripts-reconfig", "no"].map(str::to_owned).into(),
-    };
+    let options =
+        NodeOptions { id: 1, port: world.port(), words: ["--deny-scripts-reconfig", "no"].map(str::to_owned).into() };
     let mut node = Node::new(world, options);
     node.start();
     node.wait_ready();
     let port = world.port().to_string();
-    assert!(
-        node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"]).is_ok());
     set(&node, "notification-script", &notify.path);
     node
 }
@@ -122,10 +111,7 @@ fn each_event_is_told_by_the_leader_alone() {
     assert!(told.iter().all(|line| !line.starts_with("+slave")), "{told:?}");
     let channels = ["+new-epoch", "+try-failover", "+elected-leader", "+promoted-slave"];
     for channel in channels {
-        assert!(
-            told.iter().any(|line| line.starts_with(&format!("{channel}|"))),
-            "{channel}: {told:?}"
-        );
+        assert!(told.iter().any(|line| line.starts_with(&format!("{channel}|"))), "{channel}: {told:?}");
     }
 }
 
@@ -162,10 +148,7 @@ fn a_switch_whose_teller_dies_is_told_by_its_successor() {
     cluster.nodes[at].kill();
     reconfig.wait(&start, 2);
     // What is no switch is not told again.
-    assert_eq!(
-        notify.count(&format!("+switch-master|alpha 127.0.0.1 {old} 127.0.0.1 {new}")),
-        1
-    );
+    assert_eq!(notify.count(&format!("+switch-master|alpha 127.0.0.1 {old} 127.0.0.1 {new}")), 1);
 }
 
 #[test]
@@ -186,9 +169,7 @@ fn a_node_that_refuses_scripts_runs_none() {
     set(&cluster.nodes[0], "notification-script", &notify.path);
     set(&cluster.nodes[0], "quorum", "1");
     let at = cluster.leader();
-    wait_until("the leader says why", SOON, || {
-        cluster.nodes[at].log_text().contains("this node does not run scripts")
-    });
+    wait_until("the leader says why", SOON, || cluster.nodes[at].log_text().contains("this node does not run scripts"));
     assert_eq!(notify.lines(), Vec::<String>::new());
 }
 
@@ -196,11 +177,7 @@ fn a_node_that_refuses_scripts_runs_none() {
 fn a_script_that_fails_for_a_moment_is_tried_again_and_shown() {
     let world = Lab::bare();
     // The setting of itself, then twice no and a yes.
-    let notify = Script::new(
-        &world,
-        "notify",
-        "case $1$2 in *quorum*) [ $(grep -c quorum \"$told\") -ge 3 ];; esac",
-    );
+    let notify = Script::new(&world, "notify", "case $1$2 in *quorum*) [ $(grep -c quorum \"$told\") -ge 3 ];; esac");
     let node = alone(&world, &notify);
     debug(&node, "script-retry-delay", 400);
     set(&node, "quorum", "2");
@@ -208,20 +185,13 @@ fn a_script_that_fails_for_a_moment_is_tried_again_and_shown() {
         let pending = pending(&node);
         pending.into_iter().find(|one| one.field("flags") == Some("scheduled"))
     });
-    assert!(
-        shown.field("run-delay").unwrap().parse::<u64>().unwrap() <= 800,
-        "{shown}"
-    );
+    assert!(shown.field("run-delay").unwrap().parse::<u64>().unwrap() <= 800, "{shown}");
     assert!(["1", "2"].contains(&shown.field("retry-num").unwrap()), "{shown}");
     assert_eq!(shown.field("pid"), Some("0"));
     assert_eq!(node.info("sentinel_scripts_queue_length"), "1");
     wait_until("it is content", SOON, || pending(&node).is_empty());
     let told = notify.lines();
-    assert_eq!(
-        told.iter().filter(|line| line.contains("quorum 2")).count(),
-        3,
-        "{told:?}"
-    );
+    assert_eq!(told.iter().filter(|line| line.contains("quorum 2")).count(), 3, "{told:?}");
 }
 
 #[test]
@@ -282,9 +252,7 @@ fn sleeper(script: &Script) -> u32 {
 fn lives(process: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     // A zombie that nobody collects has ended, too.
-    stat.rsplit(") ")
-        .next()
-        .is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
+    stat.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
 }
 
 #[test]
@@ -293,17 +261,13 @@ fn a_restarted_node_tells_no_old_events() {
     let notify = Script::new(&world, "notify", "");
     let mut node = alone(&world, &notify);
     set(&node, "quorum", "2");
-    wait_until("the setting is told", SOON, || {
-        notify.lines().iter().any(|line| line.contains("quorum 2"))
-    });
+    wait_until("the setting is told", SOON, || notify.lines().iter().any(|line| line.contains("quorum 2")));
     let told = notify.lines().len();
     node.terminate();
     node.start();
     node.wait_ready();
     set(&node, "quorum", "3");
-    wait_until("the new setting is told", SOON, || {
-        notify.lines().iter().any(|line| line.contains("quorum 3"))
-    });
+    wait_until("the new setting is told", SOON, || notify.lines().iter().any(|line| line.contains("quorum 3")));
     let new: Vec<String> = notify.lines().split_off(told);
     assert!(new.iter().all(|line| !line.contains("quorum 2")), "{new:?}");
     wait_until("nothing waits", SOON, || pending(&node).is_empty());

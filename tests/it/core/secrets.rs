@@ -59,10 +59,7 @@ fn the_cluster_secret_is_exchanged_while_any_two_nodes_keep_a_majority() {
 fn node_connections(redis: &Redis) -> BTreeSet<String> {
     let list = redis.call(&["CLIENT", "LIST"]);
     let lines = list.text().lines().filter(|line| line.contains("name=cfgserver-"));
-    let id = |line: &str| {
-        line.split(' ')
-            .find_map(|word| word.strip_prefix("id=").map(str::to_owned))
-    };
+    let id = |line: &str| line.split(' ').find_map(|word| word.strip_prefix("id=").map(str::to_owned));
     lines.filter_map(id).collect()
 }
 
@@ -121,10 +118,7 @@ fn the_password_of_the_instances_is_exchanged_under_a_running_writer() {
         assert!(answer.is_ok(), "{answer}");
         // The reply needs only a majority. A node that lags behind would still try the former password.
         wait_until("every node has applied the settings", SOON, || {
-            applied()
-                .iter()
-                .zip(&expected)
-                .all(|(count, expected)| count >= expected)
+            applied().iter().zip(&expected).all(|(count, expected)| count >= expected)
         });
     };
     // The first one is given to instances that had none.
@@ -133,10 +127,7 @@ fn the_password_of_the_instances_is_exchanged_under_a_running_writer() {
         for redis in &group.members {
             redis.set_password(password);
             // The nodes have to log in on instances with either password.
-            group
-                .members
-                .iter()
-                .for_each(|redis| have_nodes_log_in_again(&cluster, redis));
+            group.members.iter().for_each(|redis| have_nodes_log_in_again(&cluster, redis));
         }
         set(&cluster, &["auth-pass", password, "other-auth-pass", ""]);
         for redis in &group.members {

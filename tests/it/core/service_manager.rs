@@ -47,15 +47,8 @@ fn the_socket_may_have_an_abstract_name() {
     let name = world.folder().join("notify").display().to_string();
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     socket.set_read_timeout(Some(SOON)).unwrap();
-    let manager = ServiceManager {
-        socket,
-        path: format!("@{name}"),
-    };
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: Vec::new(),
-    };
+    let manager = ServiceManager { socket, path: format!("@{name}") };
+    let options = NodeOptions { id: 1, port: world.port(), words: Vec::new() };
     let mut command = Node::new(&world, options).command();
     let _process = Process::start(command.env("NOTIFY_SOCKET", &manager.path), &world.folder().join("log"));
     assert!(manager.received().starts_with("READY=1"));
@@ -65,11 +58,7 @@ fn the_socket_may_have_an_abstract_name() {
 fn a_node_is_reported_as_ready_when_it_answers_lookups() {
     let world = Lab::bare();
     let manager = ServiceManager::new(&world, "notify");
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: Vec::new(),
-    };
+    let options = NodeOptions { id: 1, port: world.port(), words: Vec::new() };
     let node = Node::new(&world, options);
     for _ in ["empty", "with data"] {
         let process = manager.start(&node);
@@ -88,9 +77,7 @@ fn a_node_feeds_the_watchdog_of_its_unit() {
     let manager = ServiceManager::new(&world, "notify");
     let (id, port, words) = (1, world.port(), Vec::new());
     let mut command = Node::new(&world, NodeOptions { id, port, words }).command();
-    command
-        .env("NOTIFY_SOCKET", &manager.path)
-        .env("WATCHDOG_USEC", "300000");
+    command.env("NOTIFY_SOCKET", &manager.path).env("WATCHDOG_USEC", "300000");
     let _process = Process::start(&mut command, &world.folder().join("node.log"));
     while manager.received() != "READY=1\nSTATUS=Answering lookups" {}
     assert_eq!([manager.received(), manager.received()], ["WATCHDOG=1"; 2]);
@@ -121,13 +108,7 @@ fn a_node_waits_for_an_address_that_its_host_gets_later() {
     }
     // A network of its own, and the rights of root in it.
     let apart = ["--map-root-user", "--net"];
-    if !Command::new("unshare")
-        .args(apart)
-        .arg("true")
-        .status()
-        .unwrap()
-        .success()
-    {
+    if !Command::new("unshare").args(apart).arg("true").status().unwrap().success() {
         return skip("no network of its own is permitted");
     }
     let world = Lab::bare();
@@ -141,11 +122,7 @@ fn a_node_waits_for_an_address_that_its_host_gets_later() {
                   exec \"$0\" \"$@\"";
     let serve = node.command();
     let mut command = Command::new("unshare");
-    command
-        .args(apart)
-        .args(["sh", "-ec", script])
-        .arg(serve.get_program())
-        .args(serve.get_args());
+    command.args(apart).args(["sh", "-ec", script]).arg(serve.get_program()).args(serve.get_args());
     command.envs(serve.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.env("NOTIFY_SOCKET", &manager.path).env("COMES", &comes);
     let process = Process::start(&mut command, &world.folder().join("late.log"));
@@ -163,11 +140,7 @@ fn the_manual_lifts_each_limit_that_a_script_meets_when_it_announces_an_address(
     let unit = include_str!("../../../scripts/packaging/debian/cfgserver.service");
     for (limit, in_unit, needed) in [
         ("CapabilityBoundingSet", "", "CAP_NET_ADMIN CAP_NET_RAW"),
-        (
-            "RestrictAddressFamilies",
-            "AF_INET AF_INET6 AF_UNIX",
-            "AF_NETLINK AF_PACKET",
-        ),
+        ("RestrictAddressFamilies", "AF_INET AF_INET6 AF_UNIX", "AF_NETLINK AF_PACKET"),
         ("SystemCallFilter", "~@privileged", "capset setuid"),
         ("PrivateUsers", "yes", "no"),
     ] {

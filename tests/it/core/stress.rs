@@ -55,11 +55,7 @@ fn write(directory: &Directory, mut chance: Chance) -> Vec<String> {
         number += 1;
         _ = client.try_call(&["SENTINEL", "SET", GROUP, "parallel-syncs", &number.to_string()]);
         let name = format!("user-{number}");
-        if number % 20 == 0
-            && client
-                .try_call(&["ACL", "SETUSER", &name])
-                .is_ok_and(|reply| reply.is_ok())
-        {
+        if number % 20 == 0 && client.try_call(&["ACL", "SETUSER", &name]).is_ok_and(|reply| reply.is_ok()) {
             created.push(name);
         }
         sleep(Duration::from_millis(10));
@@ -139,11 +135,7 @@ impl Operator<'_> {
         };
         let mut node = Node::new(self.lab, options);
         node.start();
-        self.insist(
-            via,
-            &["CFG", "NODE", "ADD", &new_id.to_string(), &address(&node)],
-            Value::is_ok,
-        );
+        self.insist(via, &["CFG", "NODE", "ADD", &new_id.to_string(), &address(&node)], Value::is_ok);
         node.wait_ready();
         self.cluster.nodes[old] = node;
     }
@@ -176,16 +168,9 @@ fn nodes_are_replaced_moved_and_transferred_under_writes_and_then_fail_over() {
     let rounds = number_from_environment("CFGSERVER_TEST_ROUNDS", if is_long_run() { 200 } else { 12 }) as u64;
     let seed = number_from_environment("CFGSERVER_TEST_SEED", 1) as u64;
     let mut group = Group::start(&lab, GROUP, 1);
-    let mut operator = Operator {
-        lab: &lab,
-        cluster: Cluster::start(&lab, 3),
-        chance: Chance::new(seed),
-    };
+    let mut operator = Operator { lab: &lab, cluster: Cluster::start(&lab, 3), chance: Chance::new(seed) };
     operator.cluster.monitor(&group, 3_000);
-    let directory = Directory {
-        ports: Mutex::default(),
-        is_over: AtomicBool::new(false),
-    };
+    let directory = Directory { ports: Mutex::default(), is_over: AtomicBool::new(false) };
     directory.update(&operator.cluster);
     let created = std::thread::scope(|scope| {
         let end = EndOfTest(&directory);

@@ -32,14 +32,7 @@ impl Secured {
         }
         let authority = Authority::new();
         let (certificate, key) = authority.issue("client");
-        Some((
-            world,
-            Self {
-                authority,
-                certificate,
-                key,
-            },
-        ))
+        Some((world, Self { authority, certificate, key }))
     }
 
     /// The reply to a request by TLS, as redis-cli prints it.
@@ -57,15 +50,9 @@ impl Secured {
 
     /// The status of a path by HTTPS, asked with this certificate and key.
     fn status(&self, port: u16, path: &str, own: Option<(&Path, &Path)>) -> u16 {
-        let server = own.map(|(certificate, key)| CertificateFiles {
-            certificate: certificate.to_owned(),
-            key: key.to_owned(),
-        });
-        let files = TlsFiles {
-            server,
-            ca: Some(self.authority.ca()),
-            ..TlsFiles::default()
-        };
+        let server =
+            own.map(|(certificate, key)| CertificateFiles { certificate: certificate.to_owned(), key: key.to_owned() });
+        let files = TlsFiles { server, ca: Some(self.authority.ca()), ..TlsFiles::default() };
         let client = TlsClient::new(Tls::load(files).unwrap(), "");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let response = runtime.unwrap().block_on(async {
@@ -128,9 +115,7 @@ impl Secured {
         command.arg(folder.join("redis.conf")).args(option.split(' '));
         command.current_dir(&folder);
         let process = Process::start(&mut command, &folder.join("log"));
-        wait_until("the Redis answers by TLS", SOON, || {
-            self.call(port, &["PING"]) == "PONG"
-        });
+        wait_until("the Redis answers by TLS", SOON, || self.call(port, &["PING"]) == "PONG");
         TlsRedis { port, process }
     }
 }
@@ -155,9 +140,7 @@ fn node(world: &Lab, options: &[String]) -> Cluster {
 
 /// Returns the output of `cfgserver status`, which connects without TLS.
 fn status(port: u16) -> String {
-    let output = cfgserver()
-        .args(["status", "--node", &format!("127.0.0.1:{port}")])
-        .output();
+    let output = cfgserver().args(["status", "--node", &format!("127.0.0.1:{port}")]).output();
     shown(&output.unwrap()).1
 }
 
@@ -165,15 +148,7 @@ fn monitor_by_tls(node: &Node, port: u16) {
     let port = port.to_string();
     let answer = node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "1"]);
     assert!(answer.is_ok(), "{answer}");
-    let settings = [
-        "SENTINEL",
-        "SET",
-        "alpha",
-        "tls",
-        "yes",
-        "down-after-milliseconds",
-        "1000",
-    ];
+    let settings = ["SENTINEL", "SET", "alpha", "tls", "yes", "down-after-milliseconds", "1000"];
     assert!(node.call(&settings).is_ok());
 }
 
@@ -194,15 +169,10 @@ fn a_group_that_speaks_only_tls_fails_over() {
         listed.items().iter().filter(in_sync).count() == 2
     });
     let entry = node.call(&["SENTINEL", "MASTER", "alpha"]);
-    assert_eq!(
-        (entry.field("flags"), entry.field("warning")),
-        (Some("master"), Some(""))
-    );
+    assert_eq!((entry.field("flags"), entry.field("warning")), (Some("master"), Some("")));
     primary.process.kill();
     let ports = replicas.each_ref().map(|replica| replica.port);
-    wait_until("a replica is the primary", FAILOVER, || {
-        ports.contains(&node.primary_of("alpha"))
-    });
+    wait_until("a replica is the primary", FAILOVER, || ports.contains(&node.primary_of("alpha")));
     let new = node.primary_of("alpha");
     let other = ports.into_iter().find(|port| *port != new).unwrap();
     wait_until("the other replica follows it", FAILOVER, || {
@@ -220,42 +190,24 @@ fn groups_of_a_sentinel_that_speaks_only_tls_are_imported() {
     let cluster = node(&world, &secured.node_words("node"));
     let node = &cluster.nodes[0];
     let primary = secured.redis(&world, None);
-    let sentinel = secured.start(
-        &world,
-        "--sentinel",
-        &format!("sentinel monitor alpha 127.0.0.1 {} 1\n", primary.port),
-    );
+    let sentinel =
+        secured.start(&world, "--sentinel", &format!("sentinel monitor alpha 127.0.0.1 {} 1\n", primary.port));
     let import = |words: &[&str]| {
-        let (from, to) = (
-            format!("127.0.0.1:{}", sentinel.port),
-            format!("127.0.0.1:{}", node.port),
-        );
+        let (from, to) = (format!("127.0.0.1:{}", sentinel.port), format!("127.0.0.1:{}", node.port));
         let mut command = cfgserver();
-        command
-            .args(["import", "--from", &from, "--to", &to, "--apply"])
-            .args(words);
+        command.args(["import", "--from", &from, "--to", &to, "--apply"]).args(words);
         command.output().unwrap()
     };
     let refused = import(&[]);
     let fault = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(
-        fault.contains("it accepts only TLS: use --from-tls --tls-ca-cert-file FILE"),
-        "{fault}"
-    );
+    assert!(fault.contains("it accepts only TLS: use --from-tls --tls-ca-cert-file FILE"), "{fault}");
     assert!(!fault.contains("needs --tls"), "{fault}");
     let (ca, certificate, key) = (secured.authority.ca(), &secured.certificate, &secured.key);
-    let files = [
-        ("--tls-ca-cert-file", ca.as_path()),
-        ("--tls-cert-file", certificate),
-        ("--tls-key-file", key),
-    ];
+    let files = [("--tls-ca-cert-file", ca.as_path()), ("--tls-cert-file", certificate), ("--tls-key-file", key)];
     let files = files.map(|(option, file)| [option, file.to_str().unwrap()]).concat();
     let by_tls = [&["--from-tls"][..], &files].concat();
     // The second time the node is reached by TLS as well.
-    for words in [
-        by_tls.clone(),
-        [&["--tls", "--tls-name", "node.test"][..], &by_tls].concat(),
-    ] {
+    for words in [by_tls.clone(), [&["--tls", "--tls-name", "node.test"][..], &by_tls].concat()] {
         let done = import(&words);
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     }
@@ -286,12 +238,8 @@ fn an_instance_that_refuses_the_certificate_of_a_node_is_not_taken_for_dead() {
     wait_until("the node says why it sees nothing", SOON, || {
         field("flags").contains("s_down") && field("last-error").contains("certificate")
     });
-    wait_until("status names TLS", SOON, || {
-        status(node.port).contains("or TLS fails: ")
-    });
-    holds_for("the primary is not voted down", Duration::from_secs(2), || {
-        !field("flags").contains("o_down")
-    });
+    wait_until("status names TLS", SOON, || status(node.port).contains("or TLS fails: "));
+    holds_for("the primary is not voted down", Duration::from_secs(2), || !field("flags").contains("o_down"));
 }
 
 #[test]
@@ -304,20 +252,9 @@ fn a_plan_names_tls_when_a_new_group_inherits_it_and_does_not_answer() {
     let silent = std::net::TcpListener::bind(("127.0.0.1", world.port())).unwrap();
     let address = silent.local_addr().unwrap();
     let file = world.folder().join("fleet.toml");
-    fs::write(
-        &file,
-        format!("[defaults]\ntls = \"yes\"\n[groups.one]\ninstances = [\"{address}\"]\n"),
-    )
-    .unwrap();
+    fs::write(&file, format!("[defaults]\ntls = \"yes\"\n[groups.one]\ninstances = [\"{address}\"]\n")).unwrap();
     let node = format!("127.0.0.1:{}", cluster.nodes[0].port);
-    let (code, plan) = shown(
-        &cfgserver()
-            .arg("plan")
-            .arg(file)
-            .args(["--node", &node])
-            .output()
-            .unwrap(),
-    );
+    let (code, plan) = shown(&cfgserver().arg("plan").arg(file).args(["--node", &node]).output().unwrap());
     assert!(code == 1 && plan.contains("tls = \"no\""), "{plan}");
 }
 
@@ -339,13 +276,9 @@ fn clients_may_speak_tls_on_the_first_port_and_must_on_the_second() {
     assert!(days > 10_000, "{days}");
     // Probes have no certificate. Everything else needs one.
     let with = Some((&*secured.certificate, &*secured.key));
-    for (path, without_certificate) in [
-        ("/live", 200),
-        ("/ready", 200),
-        ("/leader", 200),
-        ("/", 403),
-        ("/metrics", 403),
-    ] {
+    for (path, without_certificate) in
+        [("/live", 200), ("/ready", 200), ("/leader", 200), ("/", 403), ("/metrics", 403)]
+    {
         assert_eq!(secured.status(http, path, None), without_certificate, "{path}");
         assert_eq!(secured.status(http, path, with), 200, "{path}");
     }
@@ -404,11 +337,7 @@ fn nodes_turn_to_tls_one_after_the_other() {
         wait_until("writes are accepted", SOON, || {
             secured.call(port, &["SENTINEL", "SET", "alpha", "quorum", "1"]) == "OK"
         });
-        assert!(
-            Client::connect(port)
-                .and_then(|mut client| client.try_call(&["PING"]))
-                .is_err()
-        );
+        assert!(Client::connect(port).and_then(|mut client| client.try_call(&["PING"])).is_err());
     }
     let log = cluster.nodes[0].log_text();
     assert!(!log.contains("no TLS connection to a peer"), "a step was too early");

@@ -70,10 +70,7 @@ pub(crate) fn files(prefix: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).expect("the folder of transcripts");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let text = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "txt");
-    let named = |path: &PathBuf| {
-        path.file_name()
-            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
-    };
+    let named = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
     let mut paths: Vec<_> = paths.filter(text).filter(named).collect();
     paths.sort();
     assert!(!paths.is_empty(), "no transcript begins with {prefix:?}");
@@ -174,11 +171,7 @@ fn write_reply(text: &mut String, mark: char, reply: &str) {
 fn rewrite(path: &Path, steps: &[Step], got: &[String], end: &[String]) {
     let mut text = String::new();
     for (step, got) in steps.iter().zip(got) {
-        let expected = if matches(&step.expected, got) {
-            &step.expected
-        } else {
-            got
-        };
+        let expected = if matches(&step.expected, got) { &step.expected } else { got };
         for line in step.before.iter().chain([&step.line]) {
             text.push_str(line);
             text.push('\n');
@@ -210,11 +203,7 @@ fn every_transcript_holds_without_sockets() {
             }
             let got = escape(&world.take_output());
             if !matches(&step.expected, &got) {
-                wrong.push(format!(
-                    "{}\n  expected {}\n  got      {got}",
-                    step.place(&path),
-                    step.expected
-                ));
+                wrong.push(format!("{}\n  expected {}\n  got      {got}", step.place(&path), step.expected));
             }
             all.push(got);
         }
@@ -222,12 +211,7 @@ fn every_transcript_holds_without_sockets() {
             rewrite(&path, &steps, &all, &end);
         }
     }
-    assert!(
-        rewriting || wrong.is_empty(),
-        "{} steps differ:\n{}",
-        wrong.len(),
-        wrong.join("\n")
-    );
+    assert!(rewriting || wrong.is_empty(), "{} steps differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 /// Requests whose replies mention primaries among other facts. No client connects by that.
@@ -267,11 +251,7 @@ fn a_request_whose_reply_has_the_address_of_a_primary_says_so_in_the_table() {
                 continue;
             }
             let row = row_of(&request).unwrap();
-            assert!(
-                row.sends_addresses() || MENTION_PRIMARIES.contains(&row.name),
-                "{}: {row:?}",
-                step.place(&path)
-            );
+            assert!(row.sends_addresses() || MENTION_PRIMARIES.contains(&row.name), "{}: {row:?}", step.place(&path));
             senders.insert(row.name);
         }
     }
@@ -280,14 +260,8 @@ fn a_request_whose_reply_has_the_address_of_a_primary_says_so_in_the_table() {
 
 /// The row of the table that a request belongs to.
 pub(crate) fn row_of(request: &Request) -> Option<&'static Spec> {
-    let words: Vec<_> = request
-        .0
-        .iter()
-        .map(|word| String::from_utf8_lossy(word).to_lowercase())
-        .collect();
-    let mut rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let words: Vec<_> = request.0.iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect();
+    let mut rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let name = words[..words.len().min(2)].join("|");
     rows.rfind(|row| row.name == name || row.name == words[0])
 }
@@ -302,9 +276,7 @@ fn every_request_of_the_table_is_made_in_a_transcript() {
         asked.insert(words[0].clone());
         asked.insert(words.join("|"));
     }
-    let rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let missing: Vec<&str> = rows.map(|row| row.name).filter(|name| !asked.contains(*name)).collect();
     assert!(missing.is_empty(), "no transcript asks for {missing:?}");
 }
@@ -325,9 +297,7 @@ const SENTINELS_OWN: &str = "
 
 #[test]
 fn every_request_of_a_sentinel_is_in_the_table() {
-    let rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let ours: BTreeSet<&str> = rows.map(|row| row.name).collect();
     let theirs = SENTINELS_OWN.split_whitespace();
     let missing: Vec<&str> = theirs.filter(|name| !ours.contains(name)).collect();
@@ -337,21 +307,14 @@ fn every_request_of_a_sentinel_is_in_the_table() {
 /// redis-cli and libraries look requests up: an empty summary is as bad as none.
 #[test]
 fn every_request_of_the_table_is_documented() {
-    let rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     for row in rows {
         assert!(row.summary.ends_with('.'), "{}: {:?}", row.name, row.summary);
         assert!(!row.since.is_empty() && !row.group.is_empty(), "{}", row.name);
         let arguments = row.arity.unsigned_abs() as usize - row.name.split('|').count();
         let takes_more = arguments > 0 || row.arity < 0 && row.subcommands.is_empty();
         let bare = ["command", "quit"].contains(&row.name);
-        assert_eq!(
-            !row.usage.is_empty(),
-            takes_more && !bare && row.subcommands.is_empty(),
-            "{}",
-            row.name
-        );
+        assert_eq!(!row.usage.is_empty(), takes_more && !bare && row.subcommands.is_empty(), "{}", row.name);
     }
 }
 
@@ -362,9 +325,6 @@ fn a_placeholder_stands_for_anything_but_not_for_what_follows() {
     assert!(!matches(":{}\\r\\n", ":17\\r\\n+OK\\r\\n"));
     assert!(!matches("+OK\\r\\n", "+OK\\r\\n+OK\\r\\n"));
     assert_eq!(escape(b"\x01\\\r\n"), "\\x01\\\\\\r\\n");
-    let step = Step {
-        line: "> SENTINEL set x auth-pass \"a b\"".to_owned(),
-        ..Step::default()
-    };
+    let step = Step { line: "> SENTINEL set x auth-pass \"a b\"".to_owned(), ..Step::default() };
     assert_eq!(step.request().unwrap().0[4], Bytes::from_static(b"a b"));
 }

@@ -91,9 +91,7 @@ fn ask(client: &mut Option<Client>, port: u16, name: &str) -> Result<String, Str
         Some(connected) => connected,
         None => Client::reach(([127, 0, 0, 1], port).into(), PATIENCE).map_err(text)?,
     };
-    let answer = connected
-        .try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])
-        .map_err(text)?;
+    let answer = connected.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).map_err(text)?;
     let [_, port] = answer.items() else {
         return Err(answer.to_string());
     };
@@ -108,11 +106,7 @@ fn replace_all(cluster: &mut Cluster, program: &str, groups: &mut [Group], looku
     for at in 0..count {
         let mut dead = Vec::new();
         for group in groups.iter_mut().skip(at).step_by(count) {
-            let primary = group
-                .members
-                .iter()
-                .position(|one| one.info("role") == "master")
-                .unwrap();
+            let primary = group.members.iter().position(|one| one.info("role") == "master").unwrap();
             group.members[primary].kill();
             dead.push((primary, now()));
         }
@@ -186,10 +180,7 @@ fn nodes_are_upgraded_from_0_6_0_one_at_a_time_and_back_while_primaries_die() {
 #[test]
 #[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_7_0_one_at_a_time_and_back_while_primaries_die() {
-    upgrade_and_back(
-        "0.7.0",
-        &["SENTINEL", "SET", "group-0", "busy-down-after-milliseconds", "30000"],
-    );
+    upgrade_and_back("0.7.0", &["SENTINEL", "SET", "group-0", "busy-down-after-milliseconds", "30000"]);
 }
 
 /// `unknown`: a command after which no node of the earlier version can come back; none if there is no such command.

@@ -17,9 +17,7 @@ const PASSWORD: &str = "correct-horse-battery";
 pub(crate) fn rules() -> Vec<String> {
     let text =
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security/authentication.md")).unwrap();
-    let roles = text
-        .split("\n## ")
-        .find(|section| section.starts_with("Rules for each role"));
+    let roles = text.split("\n## ").find(|section| section.starts_with("Rules for each role"));
     let lines = roles.unwrap().lines().filter_map(|line| line.strip_prefix("    "));
     let lines = lines.filter(|line| line.starts_with("ACL SETUSER "));
     lines.map(str::to_owned).collect()
@@ -79,20 +77,8 @@ fn the_rules_for_an_application_allow_what_client_libraries_send() {
         let is_setup = changes(&request) == ChangeScope::Cluster;
         assert_eq!(manual.may("app", &request), Some(!is_setup), "{request:?}");
     }
-    let more = [
-        "CLIENT GETNAME",
-        "ECHO x",
-        "COMMAND DOCS",
-        "PUNSUBSCRIBE",
-        "PSUBSCRIBE [-+]sdown",
-        "QUIT",
-        "RESET",
-    ];
-    manual.check(
-        "app",
-        &more,
-        &["CLIENT LIST", "SENTINEL CONFIG GET *", "CFG GROUPS", "ACL WHOAMI"],
-    );
+    let more = ["CLIENT GETNAME", "ECHO x", "COMMAND DOCS", "PUNSUBSCRIBE", "PSUBSCRIBE [-+]sdown", "QUIT", "RESET"];
+    manual.check("app", &more, &["CLIENT LIST", "SENTINEL CONFIG GET *", "CFG GROUPS", "ACL WHOAMI"]);
 }
 
 #[test]
@@ -203,15 +189,7 @@ fn users_hold_on_every_node_and_their_passwords_are_nowhere() {
     assert!(ops.call(&["PING"]).text() == "PONG");
 
     for node in &cluster.nodes {
-        assert!(
-            !contains(node.folder(), PASSWORD),
-            "a password is on the disk of node {}",
-            node.id
-        );
-        assert!(
-            !node.log_text().contains(PASSWORD),
-            "a password is in the log of node {}",
-            node.id
-        );
+        assert!(!contains(node.folder(), PASSWORD), "a password is on the disk of node {}", node.id);
+        assert!(!node.log_text().contains(PASSWORD), "a password is in the log of node {}", node.id);
     }
 }

@@ -86,9 +86,7 @@ fn a_slow_disk_a_paused_machine_and_a_busy_host_end_no_node() {
     // Work that the client thread does in one go, and that takes it longer than the test with so little CPU.
     let work = format!("CLIENT REPLY OFF\r\n{}", "COMMAND DOCS\r\n".repeat(500));
     reader.send_bytes(work.as_bytes()).unwrap();
-    holds_for("all nodes run", STANDSTILL, || {
-        slow.is_running() && paused.is_running() && starved.is_running()
-    });
+    holds_for("all nodes run", STANDSTILL, || slow.is_running() && paused.is_running() && starved.is_running());
     writer.patience(Duration::from_millis(1));
     assert!(!writer.read().is_ok_and(|reply| reply.is_ok()), "the disk was not slow");
     slow.disarm();
@@ -112,9 +110,7 @@ fn a_leader_that_cannot_commit_is_a_problem_in_the_status_of_every_node() {
     followers.iter().for_each(|at| cluster.nodes[*at].stop_at("sync"));
     let mut writer = cluster.nodes[leader].client();
     writer.send(&["ACL", "SETUSER", "joe"]).unwrap();
-    wait_until("all nodes report it", FAILOVER, || {
-        cluster.nodes.iter().all(is_reported)
-    });
+    wait_until("all nodes report it", FAILOVER, || cluster.nodes.iter().all(is_reported));
     cluster.nodes.iter().for_each(Node::disarm);
     wait_until("no node reports it", SOON, || !cluster.nodes.iter().any(is_reported));
 }

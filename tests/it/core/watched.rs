@@ -15,17 +15,12 @@ fn scene(world: &Lab, replicas: usize) -> (Cluster, Group, Vec<Subscriber>) {
 /// The entry of a list whose port is this one.
 fn entry(list: &Value, port: u16) -> Option<Value> {
     let port = port.to_string();
-    list.items()
-        .iter()
-        .find(|one| one.field("port") == Some(&port))
-        .cloned()
+    list.items().iter().find(|one| one.field("port") == Some(&port)).cloned()
 }
 
 fn flags(list: &Value, port: u16) -> String {
     let found = entry(list, port);
-    found
-        .and_then(|one| one.field("flags").map(str::to_owned))
-        .unwrap_or_default()
+    found.and_then(|one| one.field("flags").map(str::to_owned)).unwrap_or_default()
 }
 
 #[test]
@@ -56,10 +51,7 @@ fn a_node_that_dies_is_down_for_the_others_and_up_when_it_is_back() {
     let (mut cluster, group, subscribers) = scene(&world, 0);
     let primary = group.members[0].port;
     let at = cluster.followers()[0];
-    let (port, id) = (
-        cluster.nodes[at].port,
-        cluster.nodes[at].call(&["SENTINEL", "MYID"]).text().to_owned(),
-    );
+    let (port, id) = (cluster.nodes[at].port, cluster.nodes[at].call(&["SENTINEL", "MYID"]).text().to_owned());
     let payload = format!("sentinel {id} 127.0.0.1 {port} @ alpha 127.0.0.1 {primary}");
     let others: Vec<usize> = (0..3).filter(|other| *other != at).collect();
     for other in &others {
@@ -95,17 +87,9 @@ fn a_replica_that_is_made_master_by_hand_is_told_and_turned_back() {
     let payload = format!("slave 127.0.0.1:{replica} 127.0.0.1 {replica} @ alpha 127.0.0.1 {primary}");
     assert!(group.members[1].call(&["REPLICAOF", "NO", "ONE"]).is_ok());
     for one in &subscribers {
-        one.wait(
-            "-role-change",
-            &format!("{payload} new reported role is master"),
-            FAILOVER,
-        );
+        one.wait("-role-change", &format!("{payload} new reported role is master"), FAILOVER);
         one.wait("+convert-to-slave", &payload, FAILOVER);
-        one.wait(
-            "+role-change",
-            &format!("{payload} new reported role is slave"),
-            FAILOVER,
-        );
+        one.wait("+role-change", &format!("{payload} new reported role is slave"), FAILOVER);
     }
     group.wait_all_follow(primary);
 }
@@ -114,19 +98,11 @@ fn a_replica_that_is_made_master_by_hand_is_told_and_turned_back() {
 fn a_replica_that_is_promoted_without_a_leader_replaces_a_primary_that_returns_with_an_old_snapshot() {
     let Some(world) = Lab::open() else { return };
     let (mut cluster, mut group, _) = scene(&world, 1);
-    for request in [
-        "CONFIG SET appendonly no",
-        "CONFIG REWRITE",
-        "SET old 1",
-        "SAVE",
-        "SET new 1",
-    ] {
+    for request in ["CONFIG SET appendonly no", "CONFIG REWRITE", "SET old 1", "SAVE", "SET new 1"] {
         assert!(group.members[0].call(&Vec::from_iter(request.split(' '))).is_ok());
     }
     cluster.wait_healthy(&group);
-    wait_until("the replica has both", SOON, || {
-        group.members[1].call(&["GET", "new"]).text() == "1"
-    });
+    wait_until("the replica has both", SOON, || group.members[1].call(&["GET", "new"]).text() == "1");
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     group.members[0].kill();
     assert!(group.members[1].call(&["REPLICAOF", "NO", "ONE"]).is_ok());
@@ -136,10 +112,7 @@ fn a_replica_that_is_promoted_without_a_leader_replaces_a_primary_that_returns_w
     let promoted = group.members[1].port;
     cluster.wait_primary("alpha", promoted);
     group.wait_all_follow(promoted);
-    assert_eq!(
-        group.members[0].call(&["EXISTS", "old", "new", "meanwhile"]),
-        Value::Integer(3)
-    );
+    assert_eq!(group.members[0].call(&["EXISTS", "old", "new", "meanwhile"]), Value::Integer(3));
 }
 
 #[test]
@@ -151,10 +124,7 @@ fn a_replica_of_a_replica_is_turned_to_the_primary() {
     assert!(answer.is_ok(), "{answer}");
     let wrong = ports[1].to_string();
     assert!(group.members[2].call(&["REPLICAOF", "127.0.0.1", &wrong]).is_ok());
-    let payload = format!(
-        "slave 127.0.0.1:{0} 127.0.0.1 {0} @ alpha 127.0.0.1 {1}",
-        ports[2], ports[0]
-    );
+    let payload = format!("slave 127.0.0.1:{0} 127.0.0.1 {0} @ alpha 127.0.0.1 {1}", ports[2], ports[0]);
     for one in &subscribers {
         one.wait("+fix-slave-config", &payload, Duration::from_secs(40));
     }
@@ -168,16 +138,9 @@ fn what_does_not_want_to_be_shown_is_counted_and_can_be_promoted() {
     let group = Group::start(&world, "alpha", 1);
     cluster.monitor(&group, 1_000);
     let replica = group.members[1].port;
-    assert!(
-        group.members[1]
-            .call(&["CONFIG", "SET", "replica-announced", "no"])
-            .is_ok()
-    );
+    assert!(group.members[1].call(&["CONFIG", "SET", "replica-announced", "no"]).is_ok());
     wait_until("it is not shown", FAILOVER, || {
-        cluster.nodes[0]
-            .call(&["SENTINEL", "REPLICAS", "alpha"])
-            .items()
-            .is_empty()
+        cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]).items().is_empty()
     });
     let master = cluster.nodes[0].call(&["SENTINEL", "MASTER", "alpha"]);
     assert_eq!(master.field("num-slaves"), Some("1"));
@@ -202,12 +165,7 @@ fn the_lower_priority_is_promoted_and_zero_never() {
     group.members[0].kill();
     cluster.wait_primary("alpha", ports[3]);
     // The next one is immediate, too; a third would have to wait.
-    assert!(
-        group
-            .at(ports[2])
-            .call(&["CONFIG", "SET", "replica-priority", "0"])
-            .is_ok()
-    );
+    assert!(group.at(ports[2]).call(&["CONFIG", "SET", "replica-priority", "0"]).is_ok());
     wait_until("that is seen", FAILOVER, || {
         let listed = cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
         entry(&listed, ports[2]).unwrap().field("slave-priority") == Some("0")

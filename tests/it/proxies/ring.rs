@@ -14,12 +14,7 @@ use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_for};
 const SERVERS: usize = 6;
 /// Names in the order of the file, which is not that of the proxy. The last two have none.
 const NAMES: [&str; SERVERS - 2] = ["server10", "zz", "server2", "a"];
-const WEIGHTS: [[u32; SERVERS]; 4] = [
-    [1; SERVERS],
-    [1, 2, 3, 1, 5, 1],
-    [7, 13, 1, 100, 3, 11],
-    [1, 1, 1000, 1, 1, 1],
-];
+const WEIGHTS: [[u32; SERVERS]; 4] = [[1; SERVERS], [1, 2, 3, 1, 5, 1], [7, 13, 1, 100, 3, 11], [1, 1, 1000, 1, 1, 1]];
 const TAGS: [Option<&str>; 3] = [None, Some("{}"), Some("$$")];
 const KEYS: usize = 1_000;
 
@@ -32,19 +27,13 @@ struct Pool {
 
 impl Pool {
     fn ring(&self, addresses: &[String]) -> Ring {
-        let nameless = addresses[NAMES.len()..]
-            .iter()
-            .map(|address| default_server_name(address));
+        let nameless = addresses[NAMES.len()..].iter().map(|address| default_server_name(address));
         let names: Vec<String> = NAMES.into_iter().map(str::to_owned).chain(nameless).collect();
         Ring::new(&self.rules, names.iter().map(String::as_str).zip(self.weights))
     }
 
     fn in_file(&self, addresses: &[String]) -> String {
-        let RingConfig {
-            hash,
-            distribution,
-            hash_tag,
-        } = &self.rules;
+        let RingConfig { hash, distribution, hash_tag } = &self.rules;
         let mut text = format!(
             "pool{}:\n  listen: 127.0.0.1:{}\n  redis: true\n  hash: {}\n  distribution: {}\n",
             self.port,
@@ -74,11 +63,8 @@ fn serve(listener: TcpListener, number: usize) {
 }
 
 fn answer(mut stream: TcpStream, number: usize) {
-    let (mut decoder, mut input, mut part) = (
-        RequestDecoder::new(RequestLimits::CLIENT),
-        BytesMut::new(),
-        [0; 16 << 10],
-    );
+    let (mut decoder, mut input, mut part) =
+        (RequestDecoder::new(RequestLimits::CLIENT), BytesMut::new(), [0; 16 << 10]);
     while let Ok(count @ 1..) = stream.read(&mut part) {
         input.extend_from_slice(&part[..count]);
         let mut replies = String::new();
@@ -93,9 +79,8 @@ fn answer(mut stream: TcpStream, number: usize) {
 
 /// The addresses of the servers. The last one listens on the port that is no part of a name.
 fn start_servers(lab: &Lab) -> Vec<String> {
-    let mut listeners: Vec<TcpListener> = (1..SERVERS)
-        .map(|_| TcpListener::bind(("127.0.0.1", lab.port())).unwrap())
-        .collect();
+    let mut listeners: Vec<TcpListener> =
+        (1..SERVERS).map(|_| TcpListener::bind(("127.0.0.1", lab.port())).unwrap()).collect();
     let hosts = (1..250).map(|last| format!("127.11.211.{last}"));
     let free = hosts.filter_map(|host| TcpListener::bind((host, 11_211)).ok()).next();
     listeners.push(free.expect("a free address for port 11211"));
@@ -179,13 +164,8 @@ fn every_key_goes_where_nutcracker_sends_it() {
             assert!(sent.iter().collect::<BTreeSet<_>>().len() > 1, "random: {sent:?}");
             continue;
         }
-        let wrong = keys
-            .iter()
-            .zip(&sent)
-            .filter(|(key, sent)| ring.server_of(key) != Some(**sent));
-        let wrong: Vec<String> = wrong
-            .map(|(key, sent)| format!("{} to {sent}", key.escape_ascii()))
-            .collect();
+        let wrong = keys.iter().zip(&sent).filter(|(key, sent)| ring.server_of(key) != Some(**sent));
+        let wrong: Vec<String> = wrong.map(|(key, sent)| format!("{} to {sent}", key.escape_ascii())).collect();
         assert!(wrong.is_empty(), "{:?} {:?}: {wrong:?}", pool.rules, pool.weights);
     }
 }

@@ -118,10 +118,7 @@ fn split(lab: Option<Lab>, prepare: impl FnOnce(&mut Cluster)) {
     // Figures are for Redis as most people run it.
     let options: &[&str] = if mib > 0 { &["appendfsync everysec"] } else { &[] };
     let start = |prefix: &str, number: usize| -> Server {
-        (
-            format!("{prefix}s{number}"),
-            [(); 2].map(|()| Redis::start(&world, options)),
-        )
+        (format!("{prefix}s{number}"), [(); 2].map(|()| Redis::start(&world, options)))
     };
     let mut servers: Vec<Server> = (1..=count).map(|number| start("", number)).collect();
     servers.iter().for_each(|(_, instances)| instances[0].fill(mib));
@@ -157,19 +154,14 @@ fn split(lab: Option<Lab>, prepare: impl FnOnce(&mut Cluster)) {
     let (began, mut cleans_since) = (now(), None);
     let mut is_done = |node: &Node| {
         let left = node.try_call(&["CFG", "CHANGES"]).map(|lines| lines.to_string());
-        if left
-            .as_ref()
-            .is_some_and(|left| left.contains("are deleting each other's keys"))
-        {
+        if left.as_ref().is_some_and(|left| left.contains("are deleting each other's keys")) {
             cleans_since.get_or_insert_with(now);
         }
         let primary = node.primary_of("sigma-b-s1");
         left.is_some_and(|left| left.contains("nothing is left to do"))
             && new[0].1.iter().any(|one| one.port == primary)
     };
-    wait_until("the group has become two", LIMIT, || {
-        cluster.nodes.iter().any(&mut is_done)
-    });
+    wait_until("the group has become two", LIMIT, || cluster.nodes.iter().any(&mut is_done));
     let (took, ended) = (began.elapsed(), now());
     if mib > 0 {
         // The same writes with nothing else to do.
@@ -189,10 +181,7 @@ fn split(lab: Option<Lab>, prepare: impl FnOnce(&mut Cluster)) {
         let group = format!("sigma-{name}");
         let running = cluster.nodes.iter().find(|node| node.primary_of(&group) > 0).unwrap();
         let primary = running.primary_of(&group);
-        assert!(
-            instances.iter().all(|one| one.port == primary || one.follows(primary)),
-            "{group}"
-        );
+        assert!(instances.iter().all(|one| one.port == primary || one.follows(primary)), "{group}");
     }
 }
 
@@ -215,17 +204,10 @@ fn apply(node: &Node, world: &Lab, text: &str, more: &[&str]) {
     let path = world.folder().join("fleet.toml");
     std::fs::write(&path, text).unwrap();
     let address = format!("127.0.0.1:{}", node.port);
-    let applied = cfgserver()
-        .args(["apply", "--yes", "--no-wait", "--node", &address])
-        .args(more)
-        .arg(&path)
-        .output();
+    let applied = cfgserver().args(["apply", "--yes", "--no-wait", "--node", &address]).args(more).arg(&path).output();
     let (code, applied) = shown(&applied.unwrap());
     assert!(code == 0 && applied.contains("sigma-b-s1   from sigma-s1"), "{applied}");
-    assert!(
-        applied.contains("50 % of sigma move to new groups, with their data"),
-        "{applied}"
-    );
+    assert!(applied.contains("50 % of sigma move to new groups, with their data"), "{applied}");
 }
 
 #[test]
@@ -241,9 +223,8 @@ fn a_server_of_a_ketama_pool_is_split_behind_its_proxy() {
     };
     let cluster = Cluster::start(&lab, 1);
     let node = &cluster.nodes[0];
-    let mut servers: Vec<Server> = ["a", "hot", "b-hot"]
-        .map(|name| (name.to_owned(), [(); 2].map(|()| Redis::start(&lab, &[]))))
-        .into();
+    let mut servers: Vec<Server> =
+        ["a", "hot", "b-hot"].map(|name| (name.to_owned(), [(); 2].map(|()| Redis::start(&lab, &[])))).into();
     let file = |servers: &[Server]| {
         let text = file(servers).replace("distribution = \"modula\"\n", "");
         text.replace("name = \"b-hot\"", "name = \"b-hot\", part-of = \"hot\"")
@@ -262,41 +243,15 @@ fn a_server_of_a_ketama_pool_is_split_behind_its_proxy() {
     });
 
     let address = format!("127.0.0.1:{}", node.port);
-    let new: Vec<String> = servers[2]
-        .1
-        .iter()
-        .map(|one| format!("127.0.0.1:{}", one.port))
-        .collect();
-    let words = [
-        "split",
-        "sigma",
-        "--server",
-        "hot",
-        "--node",
-        &address,
-        "--instances",
-        &new.join(","),
-    ];
+    let new: Vec<String> = servers[2].1.iter().map(|one| format!("127.0.0.1:{}", one.port)).collect();
+    let words = ["split", "sigma", "--server", "hot", "--node", &address, "--instances", &new.join(",")];
     let (code, lines) = shown(&cfgserver().args(words).output().unwrap());
-    assert!(
-        code == 0 && file(&servers).contains(lines.lines().last().unwrap().trim()),
-        "{lines}"
-    );
+    assert!(code == 0 && file(&servers).contains(lines.lines().last().unwrap().trim()), "{lines}");
     let path = lab.folder().join("fleet.toml");
     std::fs::write(&path, file(&servers)).unwrap();
-    let apply = [
-        "apply",
-        "--yes",
-        "--no-wait",
-        "--node",
-        &address,
-        path.to_str().unwrap(),
-    ];
+    let apply = ["apply", "--yes", "--no-wait", "--node", &address, path.to_str().unwrap()];
     let (code, applied) = shown(&cfgserver().args(apply).output().unwrap());
-    assert!(
-        code == 0 && applied.contains("sigma-b-hot   from sigma-hot"),
-        "{applied}"
-    );
+    assert!(code == 0 && applied.contains("sigma-b-hot   from sigma-hot"), "{applied}");
 
     let located = |key: &str| {
         let reply = node.call(&["CFG", "LOCATE", "sigma", key]);
@@ -307,21 +262,12 @@ fn a_server_of_a_ketama_pool_is_split_behind_its_proxy() {
     let key = |number: usize| format!("{:08x}", (number as u32).wrapping_mul(0x9e37_79b9));
     let groups: BTreeMap<String, String> = (0..KEYS).map(|number| located(&key(number))).collect();
     for (name, _) in &servers {
-        assert!(
-            groups.values().any(|group| *group == format!("sigma-{name}")),
-            "{groups:?}"
-        );
+        assert!(groups.values().any(|group| *group == format!("sigma-{name}")), "{groups:?}");
     }
     let writer = Writer::start(groups.clone(), move |_| Client::connect(port).ok());
     wait_until("the group has become two", LIMIT, || {
-        let is_done = node
-            .call(&["CFG", "CHANGES"])
-            .to_string()
-            .contains("nothing is left to do");
-        is_done
-            && new
-                .iter()
-                .any(|one| one.ends_with(&format!(":{}", node.primary_of("sigma-b-hot"))))
+        let is_done = node.call(&["CFG", "CHANGES"]).to_string().contains("nothing is left to do");
+        is_done && new.iter().any(|one| one.ends_with(&format!(":{}", node.primary_of("sigma-b-hot"))))
     });
     check_keys(&cluster, &servers, &groups, writer.end());
     let live = std::fs::read_to_string(agent.file("live.yml")).unwrap();
@@ -352,9 +298,7 @@ fn split_with_confirming_replicas(add_setting: fn(String) -> String, minimums: [
     };
     node.apply_fleet(&add_setting(file(&servers[..1])));
     assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
-    wait_until("the primary has its minimum", FAILOVER, || {
-        has_minimum(&servers[0].1[0], "1")
-    });
+    wait_until("the primary has its minimum", FAILOVER, || has_minimum(&servers[0].1[0], "1"));
 
     node.stop_at(FailPoint::BeforeComplete.name());
     apply(&node, &lab, &add_setting(file(&servers)), &[]);
@@ -398,13 +342,7 @@ fn the_plan_names_the_settings_that_a_new_half_takes_and_the_file_lacks() {
         let path = lab.folder().join("fleet.toml");
         std::fs::write(&path, file(&servers) + &own("sigma-s1") + more).unwrap();
         let address = node.address().to_string();
-        shown(
-            &cfgserver()
-                .args(["plan", "--node", &address])
-                .arg(path)
-                .output()
-                .unwrap(),
-        )
+        shown(&cfgserver().args(["plan", "--node", &address]).arg(path).output().unwrap())
     };
     wait_until("the group can be split", FAILOVER, || plan("").0 == 2);
     let warning = "sigma-b-s1 takes confirming-replicas from sigma-s1";
@@ -427,19 +365,10 @@ fn a_split_is_pending_work_of_its_own_groups_only() {
     node.apply_fleet(&file(&servers[..1]));
     assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
     let pending = |group| node.call(&["CFG", "CHANGES", group]).to_string();
-    wait_until("the first group is complete", LIMIT, || {
-        pending("sigma-s1").contains("nothing is left to do")
-    });
+    wait_until("the first group is complete", LIMIT, || pending("sigma-s1").contains("nothing is left to do"));
     apply(&node, &lab, &file(&servers), &[]);
     let other = Redis::start(&lab, &[]);
-    let reply = node.call(&[
-        "SENTINEL",
-        "MONITOR",
-        "other",
-        "127.0.0.1",
-        &other.port.to_string(),
-        "1",
-    ]);
+    let reply = node.call(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &other.port.to_string(), "1"]);
     assert!(reply.is_ok(), "{reply}");
 
     let unrelated = pending("other");
@@ -451,9 +380,7 @@ fn a_split_is_pending_work_of_its_own_groups_only() {
 #[test]
 fn a_new_half_without_confirming_replicas_keeps_no_minimum() {
     let add_setting = |file: String| {
-        let half = file
-            .contains("b-s1")
-            .then_some("[groups.sigma-b-s1]\nconfirming-replicas = 0\n");
+        let half = file.contains("b-s1").then_some("[groups.sigma-b-s1]\nconfirming-replicas = 0\n");
         file + "[groups.sigma-s1]\nconfirming-replicas = 1\n" + half.unwrap_or_default()
     };
     split_with_confirming_replicas(add_setting, ["1", "0"]);

@@ -11,10 +11,7 @@ fn document(node: &Node) -> Option<Json> {
 
 /// The ports of the replicas that may serve reads.
 fn readers(document: &Json) -> Vec<u64> {
-    let replicas = document["reads"]["replicas"]["server1"]
-        .as_array()
-        .cloned()
-        .unwrap_or_default();
+    let replicas = document["reads"]["replicas"]["server1"].as_array().cloned().unwrap_or_default();
     replicas.iter().filter_map(|replica| replica["port"].as_u64()).collect()
 }
 
@@ -31,9 +28,7 @@ fn proxies_get_the_same_document_from_every_node_and_new_replicas_for_reads_with
     );
     let [primary, first, second] = [0, 1, 2].map(|member| group.members[member].port);
     let both = |document: &Json| readers(document).len() == 2;
-    let before = wait_for("both replicas serve reads", SOON, || {
-        document(&cluster.nodes[follower]).filter(both)
-    });
+    let before = wait_for("both replicas serve reads", SOON, || document(&cluster.nodes[follower]).filter(both));
     assert_eq!(before["servers"][0]["port"], primary);
     let events: Vec<Subscriber> = cluster
         .nodes
@@ -52,10 +47,7 @@ fn proxies_get_the_same_document_from_every_node_and_new_replicas_for_reads_with
         let document = wait_for("the other replica serves reads alone", SOON, || {
             document(node).filter(|document| readers(document) == [u64::from(second)])
         });
-        assert_eq!(
-            document["version"], before["version"],
-            "no proxy has to restart for that"
-        );
+        assert_eq!(document["version"], before["version"], "no proxy has to restart for that");
         assert!(document["reads"]["version"].as_u64() > before["reads"]["version"].as_u64());
         let version = document["version"].to_string();
         let unchanged = node.call(&["CFG", "TOPOLOGY", "sigma", "SINCE", &version]);
@@ -103,37 +95,25 @@ fn every_node_lists_the_proxies_of_all() {
     let old = Subscriber::open(old, "+switch-master");
     let kinds = |node: &Node| -> Vec<String> {
         let proxies = node.call(&["CFG", "PROXIES"]);
-        let mut kinds: Vec<_> = proxies
-            .items()
-            .iter()
-            .map(|one| one.field("kind").unwrap().to_owned())
-            .collect();
+        let mut kinds: Vec<_> = proxies.items().iter().map(|one| one.field("kind").unwrap().to_owned()).collect();
         kinds.sort();
         kinds
     };
     for node in &cluster.nodes {
-        wait_until("all proxies are listed", SOON, || {
-            kinds(node) == ["netease", "nutcracker", "nutcracker"]
-        });
+        wait_until("all proxies are listed", SOON, || kinds(node) == ["netease", "nutcracker", "nutcracker"]);
     }
     drop(old);
     let leader = cluster.leader();
-    wait_until("a proxy that is gone is not listed", SOON, || {
-        kinds(&cluster.nodes[leader]).len() == 2
-    });
+    wait_until("a proxy that is gone is not listed", SOON, || kinds(&cluster.nodes[leader]).len() == 2);
     // The next leader is sent what the others know.
     cluster.nodes[leader].kill();
     let next = cluster.leader();
     let left = if leader == 2 { 2 } else { 1 };
-    wait_until("the next leader knows them", SOON, || {
-        kinds(&cluster.nodes[next]).len() == left
-    });
+    wait_until("the next leader knows them", SOON, || kinds(&cluster.nodes[next]).len() == left);
 
     // Agents may be silent while all nodes restart: their proxies run on.
     for node in &mut cluster.nodes[..2] {
-        wait_until("the node has saved what it knows", SOON, || {
-            node.folder.join("CFGSERVER.proxies").exists()
-        });
+        wait_until("the node has saved what it knows", SOON, || node.folder.join("CFGSERVER.proxies").exists());
     }
     for node in &mut cluster.nodes {
         if node.is_running() {

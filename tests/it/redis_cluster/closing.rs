@@ -16,12 +16,11 @@ impl<'a> Slot<'a> {
     fn all(shards: &'a Shards) -> impl Iterator<Item = Self> {
         let (from, to) = (&shards.servers[0], &shards.servers[2]);
         let tags = (0..).map(|number| format!("{{{number}}}"));
-        tags.filter(|tag| from.slot_of(tag) <= shards.slots[0].1)
-            .map(move |tag| {
-                from.fill(&tag, 10, 3);
-                let number = from.slot_of(&tag).to_string();
-                Self { tag, number, from, to }
-            })
+        tags.filter(|tag| from.slot_of(tag) <= shards.slots[0].1).map(move |tag| {
+            from.fill(&tag, 10, 3);
+            let number = from.slot_of(&tag).to_string();
+            Self { tag, number, from, to }
+        })
     }
 
     fn set(&self, at: &Server, words: &[&str]) {
@@ -38,8 +37,7 @@ impl<'a> Slot<'a> {
     fn migrate(&self, key: usize, options: &[&str]) {
         let (ip, port) = (self.to.address.ip().to_string(), self.to.address.port().to_string());
         let key = format!("{}{key}", self.tag);
-        self.from
-            .call(&[&["MIGRATE", &ip, &port, &key, "0", "5000"], options].concat());
+        self.from.call(&[&["MIGRATE", &ip, &port, &key, "0", "5000"], options].concat());
     }
 
     /// Replaces a key with a collection that is too large for a listpack.
@@ -60,38 +58,14 @@ impl<'a> Slot<'a> {
 fn slots_are_closed_wherever_a_migration_has_stopped() {
     type Leave = fn(&Slot<'_>);
     let cases: [(&str, Leave, [usize; 2]); 9] = [
-        (
-            "only imported",
-            |slot| slot.set(slot.to, &["IMPORTING", &slot.from.id()]),
-            [10, 0],
-        ),
-        (
-            "only given",
-            |slot| slot.set(slot.from, &["MIGRATING", &slot.to.id()]),
-            [10, 0],
-        ),
+        ("only imported", |slot| slot.set(slot.to, &["IMPORTING", &slot.from.id()]), [10, 0]),
+        ("only given", |slot| slot.set(slot.from, &["MIGRATING", &slot.to.id()]), [10, 0]),
         ("half way", |slot| slot.open(4), [0, 10]),
         ("all keys have moved", |slot| slot.open(10), [0, 10]),
-        (
-            "the owner has lost its mark",
-            |slot| (slot.open(4), slot.set(slot.from, &["STABLE"])).1,
-            [0, 10],
-        ),
-        (
-            "the taker has lost its mark",
-            |slot| (slot.open(4), slot.set(slot.to, &["STABLE"])).1,
-            [0, 10],
-        ),
-        (
-            "the owner was told first",
-            |slot| (slot.open(10), slot.set(slot.from, &["NODE", &slot.to.id()])).1,
-            [0, 10],
-        ),
-        (
-            "a key is on both, with one value",
-            |slot| (slot.open(4), slot.migrate(5, &["COPY"])).1,
-            [0, 10],
-        ),
+        ("the owner has lost its mark", |slot| (slot.open(4), slot.set(slot.from, &["STABLE"])).1, [0, 10]),
+        ("the taker has lost its mark", |slot| (slot.open(4), slot.set(slot.to, &["STABLE"])).1, [0, 10]),
+        ("the owner was told first", |slot| (slot.open(10), slot.set(slot.from, &["NODE", &slot.to.id()])).1, [0, 10]),
+        ("a key is on both, with one value", |slot| (slot.open(4), slot.migrate(5, &["COPY"])).1, [0, 10]),
         (
             "a large hash and a large set are on both, stored in different orders",
             |slot| {
@@ -126,8 +100,7 @@ fn a_slot_with_a_key_too_large_to_move_is_closed_at_its_owner() {
     with_each_release(|lab, program| {
         let shards = Shards::start(lab, program, Shards::THREE, &[]);
         let (node, slot) = (watcher(lab, &shards, ""), Slot::all(&shards).next().unwrap());
-        slot.from
-            .call(&["SETRANGE", &format!("{}large", slot.tag), &(24 << 20).to_string(), "x"]);
+        slot.from.call(&["SETRANGE", &format!("{}large", slot.tag), &(24 << 20).to_string(), "x"]);
         slot.open(4);
         expect(&node, &CLOSE, 0, "the slots are closed");
         assert_eq!(slot.keys(), [11, 0]);
@@ -146,25 +119,12 @@ fn a_person_decides_between_two_values_of_a_key() {
             slot.migrate(5, &["COPY"]);
             slot.from.call(&["SET", &key, "new"]);
             let said = expect(&node, &CLOSE, 1, "exists on two nodes with different values");
-            assert!(
-                said.contains("(string of ") && said.contains("\"new\"") && said.contains("\"vvv\""),
-                "{said}"
-            );
+            assert!(said.contains("(string of ") && said.contains("\"new\"") && said.contains("\"vvv\""), "{said}");
             assert_eq!(slot.keys(), [1, 10], "the other keys have moved");
             wait_finding(&node, "cluster-change-given-up", &slot.number);
             let keep = |server: usize| shards.servers[server].name();
-            expect(
-                &node,
-                &[&CLOSE[..], &["--keep", &keep(4)]].concat(),
-                1,
-                "has none of the keys",
-            );
-            expect(
-                &node,
-                &[&CLOSE[..], &["--keep", &keep(kept)]].concat(),
-                0,
-                "the slots are closed",
-            );
+            expect(&node, &[&CLOSE[..], &["--keep", &keep(4)]].concat(), 1, "has none of the keys");
+            expect(&node, &[&CLOSE[..], &["--keep", &keep(kept)]].concat(), 0, "the slots are closed");
             assert_eq!((slot.keys(), slot.to.call(&["GET", &key]).text()), ([0, 10], value));
         }
     });

@@ -24,22 +24,14 @@ fn moves() {
             let replica = pair.iter().find(|server| !server.is_primary()).unwrap();
             wait_well(&node, 10);
             writers.longest();
-            expect(
-                &node,
-                &["redis-cluster", "promote", &replica.name()],
-                0,
-                "is the primary",
-            );
+            expect(&node, &["redis-cluster", "promote", &replica.name()], 0, "is the primary");
             // Held writes go on when the former primary has heard of the new one.
             wait_well(&node, 10);
             longest.push(writers.longest());
         }
         longest.sort();
         let (median, most) = (longest[longest.len() / 2], longest[longest.len() - 1]);
-        println!(
-            "{} moves: longest write median {median:.0?}, at most {most:.0?}",
-            longest.len()
-        );
+        println!("{} moves: longest write median {median:.0?}, at most {most:.0?}", longest.len());
         assert_eq!(writers.lost(), 0);
     });
 }
@@ -50,14 +42,7 @@ fn moves() {
 #[ignore = "a measurement"]
 fn drain_of_twenty() {
     with_each_release(|lab, program| {
-        let start = |_| {
-            Shards::start(
-                lab,
-                program,
-                &[&[1, 2], &[3, 4], &[4, 3]],
-                &["cluster-node-timeout 15000"],
-            )
-        };
+        let start = |_| Shards::start(lab, program, &[&[1, 2], &[3, 4], &[4, 3]], &["cluster-node-timeout 15000"]);
         let (all, node): (Vec<Shards>, _) = ((0..20).map(start).collect(), Node::alone(lab));
         let section = |(number, shards): (usize, &Shards)| shards.section(&format!("c{number}"), "");
         manage(&node, &all.iter().enumerate().map(section).collect::<String>());
@@ -83,15 +68,9 @@ fn replacements() {
         let (writers, began) = (Writers::start(&shards), now());
         shards.servers[1].kill();
         wait_until("the spare is in sync", FAILOVER, || spare.copies(&shards.servers[0]));
-        println!(
-            "dead replica to spare in sync, replace-after 3 s: {:.1?}",
-            now() - began
-        );
+        println!("dead replica to spare in sync, replace-after 3 s: {:.1?}", now() - began);
         shards.servers[1].restart();
-        let (rounds, both) = (
-            number_from_environment("CFGSERVER_TEST_MOVES", 100),
-            [&spare, &shards.servers[1]],
-        );
+        let (rounds, both) = (number_from_environment("CFGSERVER_TEST_MOVES", 100), [&spare, &shards.servers[1]]);
         for number in 0..rounds {
             let replace = |option| run(&node, &["redis-cluster", "replace", &both[number % 2].name(), option]);
             wait_until("the other one is a spare", FAILOVER, || replace("--check").0 == 2);
@@ -139,17 +118,12 @@ fn cost_of_a_hundred() {
     let fleet = ["fleet", "--groups", "600", "--shards", "6", "--port", &port];
     let _fleet = Process::start(cfgserver().args(fleet), &lab.folder().join("fleet.log"));
     let mut cluster = Cluster::prepare(&lab, 3);
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.add_words(&["--log-level", "info"]));
+    cluster.nodes.iter_mut().for_each(|node| node.add_words(&["--log-level", "info"]));
     cluster.start_all();
     let before: Vec<u64> = cluster.nodes.iter().map(Node::memory_kib).collect();
     let (_, file) = shown(&cfgserver().args(fleet).args(["--list", "2"]).output().unwrap());
     manage(&cluster.nodes[0], &file);
-    wait_until("all is well", FAILOVER, || {
-        cluster.nodes.iter().all(|node| run(node, &["status"]).0 == 0)
-    });
+    wait_until("all is well", FAILOVER, || cluster.nodes.iter().all(|node| run(node, &["status"]).0 == 0));
     let (used, began) = (Vec::from_iter(cluster.nodes.iter().map(Node::cpu_seconds)), now());
     std::thread::sleep(Duration::from_secs(30));
     for ((node, used), kib) in cluster.nodes.iter().zip(used).zip(before) {

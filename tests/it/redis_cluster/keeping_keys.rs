@@ -33,22 +33,14 @@ fn the_keys_of_every_database_are_counted_and_moved() {
     let (from, to) = (&shards.servers[0], &shards.servers[2]);
     let node = watcher(&lab, &shards, "");
     let write = "for n = 1, 150 do redis.pcall('SET', ARGV[1] .. n, string.rep('v', 10000)) end return 1";
-    let tag = (0..)
-        .map(|number| format!("{{{number}}}"))
-        .find(|tag| from.slot_of(tag) <= shards.slots[0].1)
-        .unwrap();
+    let tag = (0..).map(|number| format!("{{{number}}}")).find(|tag| from.slot_of(tag) <= shards.slots[0].1).unwrap();
     let keys_of = |server: &Server| {
         [0, 1, 3].map(|database| match server.call_in(database, &["DBSIZE"]) {
             Value::Integer(keys) => keys,
             other => panic!("{other}"),
         })
     };
-    let all_keys = || {
-        shards
-            .owners()
-            .map(keys_of)
-            .fold([0; 3], |sum, own| std::array::from_fn(|at| sum[at] + own[at]))
-    };
+    let all_keys = || shards.owners().map(keys_of).fold([0; 3], |sum, own| std::array::from_fn(|at| sum[at] + own[at]));
 
     from.call_in(1, &["SET", &tag, "1"]);
     let slot = from.slot_of(&tag).to_string();
@@ -70,10 +62,7 @@ fn the_keys_of_every_database_are_counted_and_moved() {
         server.call(&["EVAL", write, "0", "later"]);
     }
     wait_until("the replicas have the keys of their primaries", FAILOVER, || {
-        shards
-            .servers
-            .chunks(2)
-            .all(|pair| keys_of(&pair[0]) == keys_of(&pair[1]))
+        shards.servers.chunks(2).all(|pair| keys_of(&pair[0]) == keys_of(&pair[1]))
     });
 }
 
@@ -86,12 +75,7 @@ fn hashes_with_one_large_field_are_measured_whole() {
     // Five fields give a twentieth of the size without the large one, and four times the size with it.
     expect(&node, &reshard_with(&["--check"]), 0, "fullest shard 3.");
     for server in &shards.servers {
-        server.call(&[
-            "CONFIG",
-            "SET",
-            "maxmemory",
-            &(server.figure("used_memory") + (1 << 20)).to_string(),
-        ]);
+        server.call(&["CONFIG", "SET", "maxmemory", &(server.figure("used_memory") + (1 << 20)).to_string()]);
     }
     let (code, said) = plan(&lab, &node, &shards.section(NAME, "shards = 2\nreplicas = 0\n"));
     assert!(code == 1 && said.contains("free below maxmemory"), "{said}");
@@ -111,12 +95,7 @@ fn hashes_with_more_fields_than_are_sampled_are_measured_whole() {
 #[test]
 fn a_migration_keeps_its_rate_and_stops_before_the_target_evicts() {
     let Some(lab) = Lab::open() else { return };
-    let shards = Shards::start(
-        &lab,
-        debians(),
-        &WITHOUT_REPLICAS[..2],
-        &["maxmemory-policy allkeys-lru"],
-    );
+    let shards = Shards::start(&lab, debians(), &WITHOUT_REPLICAS[..2], &["maxmemory-policy allkeys-lru"]);
     let (from, to) = (&shards.servers[0], &shards.servers[1]);
     from.fill("key", 2_400, 10_000);
     let (node, keys) = (watcher(&lab, &shards, "replicas = 0\n"), from.number(&["DBSIZE"]));
@@ -125,12 +104,7 @@ fn a_migration_keeps_its_rate_and_stops_before_the_target_evicts() {
     wait_until("a megabyte has moved", FAILOVER, || to.number(&["DBSIZE"]) >= 110);
     assert!((now() - began).as_millis() >= 800);
     // Clients have filled the target meanwhile.
-    to.call(&[
-        "CONFIG",
-        "SET",
-        "maxmemory",
-        &(to.figure("used_memory") + (2 << 20)).to_string(),
-    ]);
+    to.call(&["CONFIG", "SET", "maxmemory", &(to.figure("used_memory") + (2 << 20)).to_string()]);
     wait_finding(&node, "cluster-change-given-up", "free below maxmemory");
     shards.wait_closed(keys);
     assert_eq!(to.figure("evicted_keys"), 0);
@@ -140,32 +114,20 @@ fn a_migration_keeps_its_rate_and_stops_before_the_target_evicts() {
 fn a_replica_that_drops_the_migrated_keys_stops_the_work() {
     let Some(lab) = Lab::open() else { return };
     let mut shards = Shards::start(&lab, debians(), &[&[1], &[2]], &[]);
-    let deaf = Server::start(
-        &lab,
-        debians(),
-        3,
-        &["rename-command restore-asking \"\"", "rename-command restore \"\""],
-    );
+    let deaf =
+        Server::start(&lab, debians(), 3, &["rename-command restore-asking \"\"", "rename-command restore \"\""]);
     shards.servers.iter().for_each(|server| deaf.meet(server));
     wait_until("it copies the target", FAILOVER, || {
-        deaf.try_call(&["CLUSTER", "REPLICATE", &shards.servers[1].id()])
-            .is_ok()
+        deaf.try_call(&["CLUSTER", "REPLICATE", &shards.servers[1].id()]).is_ok()
     });
     shards.servers.push(deaf);
     shards.servers[0].fill("key", 4_000, 100);
     let (node, keys) = (Node::alone(&lab), shards.keys().iter().sum::<usize>());
     manage(&node, &shards.section(NAME, ""));
-    wait_status(&node, "all nodes agree", |status| {
-        (status["redis-cluster"]["nodes-agreeing"] == 3).then_some(())
-    });
+    wait_status(&node, "all nodes agree", |status| (status["redis-cluster"]["nodes-agreeing"] == 3).then_some(()));
     expect(&node, &RESHARD, 1, "has only 0 of the");
-    assert!(
-        shards.servers[1].number(&["DBSIZE"]) < keys / 5,
-        "it stops after the first slots"
-    );
+    assert!(shards.servers[1].number(&["DBSIZE"]) < keys / 5, "it stops after the first slots");
     wait_finding(&node, "cluster-missing-keys", &shards.servers[2].name());
-    wait_status(&node, "the work has ended", |status| {
-        (status["redis-cluster"]["changing"] == false).then_some(())
-    });
+    wait_status(&node, "the work has ended", |status| (status["redis-cluster"]["changing"] == false).then_some(()));
     shards.wait_closed(keys);
 }

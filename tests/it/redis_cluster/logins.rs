@@ -20,10 +20,7 @@ fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
     let mut spare = Server::start(&lab, program, 5, &["requirepass another-secret", options[2]]);
     let file = lab.secret("password", "secret-of-cfgserver");
     let login = format!("auth-user = \"watcher\"\nauth-pass = {{ file = {file:?} }}\n");
-    let (node, writers) = (
-        watcher(&lab, &shards, &(login + &spares(&[&open, &spare]))),
-        Writers::start(&shards),
-    );
+    let (node, writers) = (watcher(&lab, &shards, &(login + &spares(&[&open, &spare]))), Writers::start(&shards));
     let (code, output) = plan(&lab, &node, &shards.section("other", ""));
     assert!(code == 1 && output.contains("auth-pass"), "{output}");
     for words in [&["export", "--format", "toml"][..], &["history", NAME]] {
@@ -33,17 +30,8 @@ fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
     let old = shards.servers[1].name();
     let by_open = ["redis-cluster", "replace", &old, "--by", &open.name(), "--yes"];
     expect(&node, &by_open, 1, "requires no authentication");
-    assert!(
-        status(&node)["spares"]
-            .to_string()
-            .contains("requires no authentication")
-    );
-    expect(
-        &node,
-        &["redis-cluster", "replace", &old, "--yes"],
-        0,
-        "has been replaced",
-    );
+    assert!(status(&node)["spares"].to_string().contains("requires no authentication"));
+    expect(&node, &["redis-cluster", "replace", &old, "--yes"], 0, "has been replaced");
     spare.password = "secret-of-carts".to_owned();
     assert!(spare.copies(&shards.servers[0]));
     wait_well(&node, 6);

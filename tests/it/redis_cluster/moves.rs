@@ -15,12 +15,7 @@ fn a_primary_moves_there_and_back_without_a_lost_write() {
         let (node, writers) = (watcher(lab, &shards, ""), Writers::start(&shards));
         let [first, second] = [0, 1].map(|at| shards.servers[at].name());
         expect(&node, &["redis-cluster", "promote", &first], 0, "already");
-        expect(
-            &node,
-            &["redis-cluster", "promote", &second, "--check"],
-            2,
-            "moves from",
-        );
+        expect(&node, &["redis-cluster", "promote", &second, "--check"], 2, "moves from");
         assert_eq!(shards.times_told("failover"), 0);
 
         let began = now();
@@ -42,12 +37,7 @@ fn a_host_is_drained_rebooted_and_gets_its_primaries_back() {
         let mut shards = Shards::start(lab, program, &[&[1, 2], &[1, 3], &[4, 1], &[5, 2], &[6, 3]], &[]);
         let (node, writers) = (watcher(lab, &shards, ""), Writers::start(&shards));
         let drained = host(1).to_string();
-        expect(
-            &node,
-            &["drain", &drained, "--for", "1h", "--yes"],
-            0,
-            "in Redis Clusters",
-        );
+        expect(&node, &["drain", &drained, "--for", "1h", "--yes"], 0, "in Redis Clusters");
         assert_eq!(shards.primaries_on(1), 0);
         expect(&node, &["drain", &host(2).to_string(), "--for", "1h", "--yes"], 1, NAME);
 
@@ -90,12 +80,7 @@ fn nothing_moves_while_it_must_not() {
     expect(&node, &["changes", "pause"], 0, "");
     expect(&node, &promote, 1, "paused");
     expect(&node, &["changes", "resume"], 0, "");
-    expect(
-        &node,
-        &["redis-cluster", "promote", "127.0.1.9:1"],
-        1,
-        "no node of a Redis Cluster",
-    );
+    expect(&node, &["redis-cluster", "promote", "127.0.1.9:1"], 1, "no node of a Redis Cluster");
 
     shards.servers[1].kill();
     expect(&node, &promote, 1, "is not responding");
@@ -121,9 +106,7 @@ fn a_pause_holds_a_move_that_waits_and_the_next_leader_makes_it() {
     // A slow machine may have let the move begin.
     let told = shards.times_told("failover");
     cluster.nodes[leader].kill();
-    holds_for("no order is given", Duration::from_millis(4 * TIMEOUT_MS), || {
-        shards.times_told("failover") == told
-    });
+    holds_for("no order is given", Duration::from_millis(4 * TIMEOUT_MS), || shards.times_told("failover") == told);
     cluster.leader();
     expect(&cluster.nodes[follower], &["changes", "resume"], 0, "");
     wait_until("the primary is back", FAILOVER, || shards.servers[0].is_primary());
@@ -141,9 +124,7 @@ enum Victim {
 #[test]
 fn a_drain_goes_on_whoever_dies() {
     let cases = [Victim::Leader, Victim::Server(0), Victim::Server(3), Victim::Server(4)];
-    let cases = cases
-        .into_iter()
-        .flat_map(|victim| [1, 0, 2].map(|orders| (victim, orders)));
+    let cases = cases.into_iter().flat_map(|victim| [1, 0, 2].map(|orders| (victim, orders)));
     for (victim, orders) in cases.take(if is_long_run() { usize::MAX } else { 1 }) {
         let Some(lab) = Lab::open() else { return };
         eprintln!("{victim:?} dies after {orders} orders");
@@ -155,24 +136,17 @@ fn a_drain_goes_on_whoever_dies() {
         wait_well(&cluster.nodes[leader], 12);
         let begun = cluster.nodes[leader].call(&["CFG", "DRAIN", &host(1).to_string(), "FOR", "1h"]);
         assert!(!begun.is_error(), "{begun}");
-        wait_until("the orders are given", FAILOVER, || {
-            shards.times_told("failover") >= orders
-        });
+        wait_until("the orders are given", FAILOVER, || shards.times_told("failover") >= orders);
         match victim {
             Victim::Leader => cluster.nodes[leader].kill(),
             Victim::Server(at) => shards.servers[at].kill(),
         }
         wait_until("the host has no primary", FAILOVER, || shards.primaries_on(1) == 0);
         wait_until("the host may be rebooted", FAILOVER, || {
-            run(&cluster.nodes[follower], &["changes"])
-                .1
-                .contains("is ready to be rebooted")
+            run(&cluster.nodes[follower], &["changes"]).1.contains("is ready to be rebooted")
         });
         // A primary that is killed takes the writes with it that it has not sent yet.
         let lost = writers.lost();
-        assert!(
-            lost <= usize::from(matches!(victim, Victim::Server(_))),
-            "{lost} writes are lost"
-        );
+        assert!(lost <= usize::from(matches!(victim, Victim::Server(_))), "{lost} writes are lost");
     }
 }

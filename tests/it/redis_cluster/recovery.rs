@@ -32,11 +32,7 @@ fn a_takeover_brings_the_majority_back() {
 
         expect(node, &confirmed, 0, "all slots are served");
         assert!([1, 3, 5].iter().all(|at| shards.servers[*at].is_primary()));
-        let log: String = cluster
-            .nodes
-            .iter()
-            .map(cfgserver_test_support::Node::log_text)
-            .collect();
+        let log: String = cluster.nodes.iter().map(cfgserver_test_support::Node::log_text).collect();
         assert_eq!(log.matches("CLUSTER FAILOVER TAKEOVER").count(), 1);
         // Each dead primary can take one write with it.
         assert!(writers.lost() <= 3);
@@ -57,12 +53,7 @@ fn nodes_that_all_have_new_addresses_find_each_other() {
         }
         wait_finding(&node, "cluster-no-majority", "--at");
         let at = Vec::from_iter(shards.servers.iter().map(super::Server::name)).join(",");
-        expect(
-            &node,
-            &[&TAKEOVER[..], &["--at", &at, "--yes"]].concat(),
-            0,
-            "new addresses",
-        );
+        expect(&node, &[&TAKEOVER[..], &["--at", &at, "--yes"]].concat(), 0, "new addresses");
         wait_until("each replica copies the new address", FAILOVER, || {
             let mut pairs = shards.servers.chunks(2);
             pairs.all(|pair| pair[1].copies(&pair[0]) || pair[0].copies(&pair[1]))

@@ -25,26 +25,16 @@ fn a_restarted_replica_is_promoted_and_a_lost_shard_is_abandoned() {
         let mut shards = Shards::start(lab, program, Shards::THREE, &["cluster-require-full-coverage no"]);
         shards.fill("key", 300, 10);
         let (node, keys) = (watcher(lab, &shards, ""), shards.keys());
-        wait_until("the replica has the keys", SOON, || {
-            shards.servers[1].number(&["DBSIZE"]) == keys[0]
-        });
+        wait_until("the replica has the keys", SOON, || shards.servers[1].number(&["DBSIZE"]) == keys[0]);
         shards.servers[1].call(&["SAVE"]);
         [1, 0].into_iter().for_each(|at| shards.servers[at].kill());
         shards.servers[1].restart();
-        wait_finding(
-            &node,
-            "cluster-primary-down",
-            &format!("promote {}", shards.servers[1].name()),
-        );
+        wait_finding(&node, "cluster-primary-down", &format!("promote {}", shards.servers[1].name()));
         repair(&node, "promote --force", &shards.servers[1], "is the primary");
         assert_eq!(shards.keys(), keys);
 
         [5, 4].into_iter().for_each(|at| shards.servers[at].kill());
-        wait_finding(
-            &node,
-            "cluster-primary-down",
-            &format!("abandon {}", shards.servers[4].name()),
-        );
+        wait_finding(&node, "cluster-primary-down", &format!("abandon {}", shards.servers[4].name()));
         repair(&node, "abandon", &shards.servers[4], "are served again");
         shards.wait_closed(keys[0] + keys[1]);
         repair(&node, "forget", &shards.servers[0], "forgotten");
@@ -80,13 +70,8 @@ fn a_primary_that_died_before_the_import_is_replaced_and_its_instance_released()
         shards.servers[0].kill();
         wait_until("Redis fails over", FAILOVER, || shards.servers[1].is_primary());
         let (seed, spares) = (shards.servers[1].name(), spares(&[&spare]));
-        manage(
-            &node,
-            &format!("[redis-clusters.{NAME}]\nseeds = [\"{seed}\"]\n{spares}replace-after = \"1s\"\n"),
-        );
-        wait_until("the spare copies the new primary", FAILOVER, || {
-            spare.copies(&shards.servers[1])
-        });
+        manage(&node, &format!("[redis-clusters.{NAME}]\nseeds = [\"{seed}\"]\n{spares}replace-after = \"1s\"\n"));
+        wait_until("the spare copies the new primary", FAILOVER, || spare.copies(&shards.servers[1]));
         wait_well(&node, 6);
         shards.servers[0].restart();
         let former = shards.servers[0].name();
@@ -107,22 +92,14 @@ fn a_node_that_announces_a_host_name_is_found() {
         named.address.set_ip(Ipv4Addr::LOCALHOST.into());
         named.restart();
         // Newer releases take only addresses here.
-        if named
-            .try_call(&["CONFIG", "SET", "cluster-announce-ip", "localhost"])
-            .is_error()
-        {
+        if named.try_call(&["CONFIG", "SET", "cluster-announce-ip", "localhost"]).is_error() {
             return;
         }
         wait_until("the name is known", FAILOVER, || {
             shards.servers[..5].iter().all(|server| server.knows(" localhost:"))
         });
         let node = watcher(lab, &shards, "");
-        expect(
-            &node,
-            &["redis-cluster", "promote", &shards.servers[5].name()],
-            0,
-            "is the primary",
-        );
+        expect(&node, &["redis-cluster", "promote", &shards.servers[5].name()], 0, "is the primary");
         wait_well(&node, 6);
     });
 }

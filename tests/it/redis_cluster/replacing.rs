@@ -19,12 +19,7 @@ fn a_dead_replica_is_replaced_in_another_zone_and_is_a_spare_when_it_is_back() {
         let [used, small, near, far] = [(5, ""), (5, "maxmemory 1000"), (4, ""), (5, "")]
             .map(|(on, option)| Server::start(lab, program, on, &[option]));
         used.call(&["CLUSTER", "ADDSLOTS", "1"]);
-        let zones = format!(
-            "[zones]\na = [\"{}/32\", \"{}/32\"]\nb = [\"{}/32\"]\n",
-            host(1),
-            host(4),
-            host(5)
-        );
+        let zones = format!("[zones]\na = [\"{}/32\", \"{}/32\"]\nb = [\"{}/32\"]\n", host(1), host(4), host(5));
         let node = watcher(lab, &shards, &(spares(&[&used, &small, &near, &far]) + AFTER + &zones));
         wait_finding(&node, "cluster-spare-unfit", "has 1 slot");
         wait_finding(&node, "cluster-spare-unfit", "maxmemory");
@@ -57,12 +52,7 @@ fn a_primary_that_runs_moves_before_it_is_replaced() {
         let (member, by) = (shards.servers[3].name(), spare.name());
         expect(&node, &[&replace[..], &["--by", &member, "--yes"]].concat(), 1, &member);
         expect(&node, &[&replace[..], &["--by", &by]].concat(), 64, "--yes");
-        expect(
-            &node,
-            &[&replace[..], &["--by", &by, "--yes"]].concat(),
-            0,
-            "has been replaced",
-        );
+        expect(&node, &[&replace[..], &["--by", &by, "--yes"]].concat(), 0, "has been replaced");
         assert!(spare.copies(&shards.servers[1]));
         wait_until("all have forgotten it", FAILOVER, || {
             shards.running().chain([&spare]).all(|server| !server.knows(&id))
@@ -102,10 +92,7 @@ fn a_primary_without_a_replica_is_never_replaced() {
     let Some(lab) = Lab::open() else { return };
     let program = Path::new("redis-server");
     let mut shards = Shards::start(&lab, program, &[&[1], &[2], &[3]], &[]);
-    let (spare, node) = (
-        Server::start(&lab, program, 4, &[]),
-        cfgserver_test_support::Node::alone(&lab),
-    );
+    let (spare, node) = (Server::start(&lab, program, 4, &[]), cfgserver_test_support::Node::alone(&lab));
     manage(&node, &shards.section(NAME, &(spares(&[&spare]) + AFTER)));
     wait_finding(&node, "cluster-one-copy", "has no healthy replica: none exists");
     let replace = ["redis-cluster", "replace", &shards.servers[0].name(), "--yes"];
@@ -113,9 +100,7 @@ fn a_primary_without_a_replica_is_never_replaced() {
     shards.servers[0].kill();
     wait_finding(&node, "cluster-primary-down", "it is not replaced");
     expect(&node, &replace, 1, "no other node has its data");
-    holds_for("the spare stays alone", Duration::from_millis(2 * TIMEOUT_MS), || {
-        spare.times_told("meet") == 0
-    });
+    holds_for("the spare stays alone", Duration::from_millis(2 * TIMEOUT_MS), || spare.times_told("meet") == 0);
 }
 
 /// Who is killed during a replacement.
@@ -161,9 +146,6 @@ fn a_replacement_goes_on_whoever_dies() {
         });
         wait_well(&cluster.nodes[follower], 7);
         let lost = writers.lost();
-        assert!(
-            lost <= usize::from(matches!(victim, Victim::Primary)),
-            "{lost} writes are lost"
-        );
+        assert!(lost <= usize::from(matches!(victim, Victim::Primary)), "{lost} writes are lost");
     }
 }

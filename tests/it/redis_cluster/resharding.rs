@@ -53,16 +53,11 @@ fn shards_become_even_and_clients_notice_nothing() {
         assert_eq!((writers.errors(), writers.lost()), (0, 0));
         shards.wait_closed(keys + LISTS);
         assert_even(&shards);
-        assert!(
-            shards.keys()[1] > before[1] && shards.keys()[2] > before[2],
-            "only the full shard gives"
-        );
+        assert!(shards.keys()[1] > before[1] && shards.keys()[2] > before[2], "only the full shard gives");
         assert_eq!(shards.servers[2].number(&["FCALL", "one", "0"]), 1);
         expect(&node, &CHECK, 0, ": balanced");
         expect(&node, &["history", NAME, "--full"], 0, "resharding by memory");
-        wait_status(&node, "the largest slot", |status| {
-            status["instances"][0]["largest-slot"].as_u64()
-        });
+        wait_status(&node, "the largest slot", |status| status["instances"][0]["largest-slot"].as_u64());
     });
 }
 
@@ -71,20 +66,13 @@ fn load_counts_only_where_it_is_measured() {
     let by_load = [&RESHARD[..], &["--by", "load"]].concat();
     let Some(lab) = Lab::open() else { return };
     let (shards, _) = uneven(&lab, Path::new("redis-server"), &[]);
-    expect(
-        &watcher(&lab, &shards, ""),
-        &by_load,
-        1,
-        "cluster-slot-stats-enabled yes",
-    );
+    expect(&watcher(&lab, &shards, ""), &by_load, 1, "cluster-slot-stats-enabled yes");
     for program in atomic_programs() {
         let shards = Shards::start(&lab, &program, Shards::THREE, &["cluster-slot-stats-enabled yes"]);
         let is_first = |key: &String| shards.servers[0].slot_of(key) <= shards.slots[0].1;
         let keys = Vec::from_iter((0..300).map(|number| format!("hot:{number}")).filter(is_first));
         let (node, writers) = (watcher(&lab, &shards, ""), Writers::of(&shards, vec![keys]));
-        wait_status(&node, "the hottest slot", |status| {
-            status["redis-cluster"]["hottest-slot"].as_u64()
-        });
+        wait_status(&node, "the hottest slot", |status| status["redis-cluster"]["hottest-slot"].as_u64());
         expect(&node, &by_load, 0, "busiest shard");
         assert_eq!(writers.lost(), 0);
         assert!(shards.keys().iter().all(|keys| *keys > 10), "{:?}", shards.keys());
@@ -141,10 +129,7 @@ fn what_keeps_keys_from_moving_is_named_and_no_slot_stays_open() {
 pub(super) fn two_large_slots(lab: &Lab, program: &Path, options: &[&str]) -> (Shards, Vec<String>) {
     let shards = Shards::start(lab, program, Shards::THREE, options);
     let tags = (0..).map(|number| format!("{{{number}}}"));
-    let tags = Vec::from_iter(
-        tags.filter(|tag| shards.servers[0].slot_of(tag) <= shards.slots[0].1)
-            .take(2),
-    );
+    let tags = Vec::from_iter(tags.filter(|tag| shards.servers[0].slot_of(tag) <= shards.slots[0].1).take(2));
     tags.iter().for_each(|tag| shards.servers[0].fill(tag, 20_000, 200));
     (shards, tags)
 }
@@ -153,10 +138,7 @@ pub(super) fn two_large_slots(lab: &Lab, program: &Path, options: &[&str]) -> (S
 pub(super) fn wait_for_keys(shards: &Shards) -> usize {
     let deadline = cfgserver_test_support::now() + FAILOVER;
     loop {
-        if let Some(taker) = [2, 4]
-            .into_iter()
-            .find(|at| shards.servers[*at].number(&["DBSIZE"]) > 0)
-        {
+        if let Some(taker) = [2, 4].into_iter().find(|at| shards.servers[*at].number(&["DBSIZE"]) > 0) {
             return taker;
         }
         assert!(cfgserver_test_support::now() < deadline, "no keys arrive");
@@ -184,10 +166,7 @@ fn the_slot_of_a_big_key_stays() {
     let Some(lab) = Lab::open() else { return };
     let (shards, keys) = uneven(&lab, Path::new("redis-server"), &[]);
     let first = &shards.servers[0];
-    let big = (0..)
-        .map(|number| format!("big:{number}"))
-        .find(|key| first.slot_of(key) <= shards.slots[0].1)
-        .unwrap();
+    let big = (0..).map(|number| format!("big:{number}")).find(|key| first.slot_of(key) <= shards.slots[0].1).unwrap();
     first.call(&["SETRANGE", &big, "25000000", "x"]);
     let node = watcher(&lab, &shards, "");
     let line = format!("in slot {}: these slots are not moved", first.slot_of(&big));
@@ -204,14 +183,7 @@ fn a_resharding_by_redis_cli_is_waited_for() {
     let node = watcher(&lab, &shards, "");
     let (from, to) = (shards.servers[0].id(), shards.servers[2].id());
     let mut other = Command::new("redis-cli");
-    other.args([
-        "--cluster",
-        "reshard",
-        &shards.servers[0].name(),
-        "--cluster-slots",
-        "300",
-        "--cluster-yes",
-    ]);
+    other.args(["--cluster", "reshard", &shards.servers[0].name(), "--cluster-slots", "300", "--cluster-yes"]);
     other.args(["--cluster-from", &from, "--cluster-to", &to]);
     let other = std::thread::spawn(move || other.output().unwrap().status.success());
     wait_until("it has begun", FAILOVER, || shards.servers[0].times_told("setslot") > 0);
@@ -229,9 +201,7 @@ fn an_output_buffer_that_is_too_small_leaves_no_slot_open() {
         let (node, writers) = (watcher(&lab, &shards, ""), Writers::everywhere(&shards));
         // Its replica would be cut off too, and the work would wait for it.
         shards.servers[1].call(&["CLUSTER", "REPLICATE", &shards.servers[2].id()]);
-        wait_until("it copies the other shard", FAILOVER, || {
-            shards.servers[1].copies(&shards.servers[2])
-        });
+        wait_until("it copies the other shard", FAILOVER, || shards.servers[1].copies(&shards.servers[2]));
         shards.servers[0].call(&["CONFIG", "SET", "repl-backlog-size", "16384"]);
         shards.servers[0].call(&["CONFIG", "SET", "client-output-buffer-limit", "replica 1 1 0"]);
         let (code, said) = run(&node, &RESHARD);
@@ -250,9 +220,7 @@ fn an_atomic_migration_that_fails_is_given_up_with_the_words_of_the_server() {
         let node = watcher(&lab, &shards, "");
         for at in [0, 2, 4] {
             let denied = ["-cluster|migration", "-cluster|migrateslots"];
-            denied
-                .iter()
-                .for_each(|word| _ = shards.servers[at].try_call(&["ACL", "SETUSER", "default", word]));
+            denied.iter().for_each(|word| _ = shards.servers[at].try_call(&["ACL", "SETUSER", "default", word]));
         }
         expect(&node, &RESHARD, 1, "NOPERM");
         shards.wait_closed(keys);

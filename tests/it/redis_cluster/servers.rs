@@ -73,9 +73,7 @@ impl Server {
             command.args([option, &ip]);
         }
         self.process = Some(Process::start(&mut command, &self.folder.join("log")));
-        wait_until(&format!("{} answers", self.address), SOON, || {
-            self.try_call(&["PING"]).text() == "PONG"
-        });
+        wait_until(&format!("{} answers", self.address), SOON, || self.try_call(&["PING"]).text() == "PONG");
     }
 
     /// `kill -9`.
@@ -123,10 +121,7 @@ impl Server {
     /// A number in its INFO.
     pub(super) fn figure(&self, name: &str) -> usize {
         let info = self.call(&["INFO"]);
-        let value = info
-            .text()
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let value = info.text().lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         value.unwrap().parse().unwrap()
     }
 
@@ -153,11 +148,7 @@ impl Server {
     #[track_caller]
     pub(super) fn call(&self, words: &[&str]) -> Value {
         let reply = self.try_call(words);
-        assert!(
-            !reply.is_error() && reply != Value::Null,
-            "{words:?} at {}: {reply}",
-            self.address
-        );
+        assert!(!reply.is_error() && reply != Value::Null, "{words:?} at {}: {reply}", self.address);
         reply
     }
 
@@ -221,10 +212,7 @@ impl Server {
 
     /// How often it was told `CLUSTER` with this word.
     pub(super) fn times_told(&self, word: &str) -> u64 {
-        let (stats, prefix) = (
-            self.call(&["INFO", "commandstats"]),
-            format!("cmdstat_cluster|{word}:calls="),
-        );
+        let (stats, prefix) = (self.call(&["INFO", "commandstats"]), format!("cmdstat_cluster|{word}:calls="));
         let rest = stats.text().lines().find_map(|line| line.strip_prefix(&prefix));
         rest.map_or(0, |rest| rest.split(',').next().unwrap().parse().unwrap())
     }
@@ -282,10 +270,7 @@ impl Shards {
 
     /// Its section of a fleet file.
     pub(super) fn section(&self, name: &str, more: &str) -> String {
-        format!(
-            "[redis-clusters.{name}]\nseeds = [\"{}\"]\n{more}",
-            self.servers[0].address
-        )
+        format!("[redis-clusters.{name}]\nseeds = [\"{}\"]\n{more}", self.servers[0].address)
     }
 
     pub(super) fn primaries_on(&self, number: u8) -> usize {
@@ -295,8 +280,7 @@ impl Shards {
 
     /// The servers that have slots.
     pub(super) fn owners(&self) -> impl Iterator<Item = &Server> {
-        self.running()
-            .filter(|server| server.is_primary() && !server.own_slots().is_empty())
+        self.running().filter(|server| server.is_primary() && !server.own_slots().is_empty())
     }
 
     pub(super) fn fill(&self, prefix: &str, number: usize, bytes: usize) {
@@ -317,10 +301,7 @@ impl Shards {
                 let (first, last) = range.split_once('-').unwrap_or((range, range));
                 Some(last.parse::<usize>().ok()? + 1 - first.parse::<usize>().ok()?)
             };
-            (
-                slots.split(' ').map(size).sum::<Option<usize>>(),
-                self.keys().iter().sum::<usize>(),
-            )
+            (slots.split(' ').map(size).sum::<Option<usize>>(), self.keys().iter().sum::<usize>())
         };
         let deadline = now() + SOON;
         while found() != (Some(SLOTS), keys) && now() < deadline {

@@ -23,30 +23,15 @@ fn settings_are_rolled_out_to_nodes_and_spares_and_drift_is_reported() {
             has(server, "maxmemory", "67108864") && has(server, "cluster-require-full-coverage", "no")
         };
         node.apply_fleet(&file);
-        wait_until("all have the settings", SOON, || {
-            shards.running().chain([&spare]).all(is_set)
-        });
+        wait_until("all have the settings", SOON, || shards.running().chain([&spare]).all(is_set));
         assert!(has(&spare, "timeout", "0"), "the defaults are those of groups");
         wait_until("nothing is left", SOON, || plan(lab, &node, &file).0 == 0);
-        expect(
-            &node,
-            &["export", "--format", "toml"],
-            0,
-            "[redis-clusters.carts.redis]",
-        );
+        expect(&node, &["export", "--format", "toml"], 0, "[redis-clusters.carts.redis]");
 
         shards.servers[3].call(&["CONFIG", "SET", "maxmemory", "32mb"]);
         let (code, said) = plan(lab, &node, &file);
-        assert!(
-            code == 2 && said.contains("32mb -> 64mb") && said.contains("1 instance changes"),
-            "{said}"
-        );
-        expect(
-            &node,
-            &["status"],
-            0,
-            "1 instance differs from the fleet file in maxmemory",
-        );
+        assert!(code == 2 && said.contains("32mb -> 64mb") && said.contains("1 instance changes"), "{said}");
+        expect(&node, &["status"], 0, "1 instance differs from the fleet file in maxmemory");
         expect(&node, &["config", "maxmemory"], 0, "carts/shard-2");
         node.apply_fleet(&file);
         wait_until("the drift is corrected", SOON, || is_set(&shards.servers[3]));
@@ -74,12 +59,7 @@ fn refused_writes_and_a_primary_that_is_back_empty_are_reported() {
 #[test]
 fn a_plan_names_users_that_cannot_be_copied_and_leaves_an_unchanged_number_alone() {
     with_each_release(|lab, program| {
-        let shards = Shards::start(
-            lab,
-            program,
-            Shards::THREE,
-            &["user default on nopass ~* &* +@all -acl"],
-        );
+        let shards = Shards::start(lab, program, Shards::THREE, &["user default on nopass ~* &* +@all -acl"]);
         let spare = Server::start(lab, program, 9, &["user default on nopass ~* &* +@all -acl"]);
         let node = watcher(lab, &shards, "shards = 3\n");
         let (code, said) = plan(lab, &node, &shards.section(NAME, &(spares(&[&spare]) + "shards = 3\n")));
@@ -87,16 +67,11 @@ fn a_plan_names_users_that_cannot_be_copied_and_leaves_an_unchanged_number_alone
 
         // A fourth shard is added by hand.
         shards.running().for_each(|server| spare.meet(server));
-        wait_until("it knows the owner", SOON, || {
-            spare.says(&["CLUSTER", "INFO"], "cluster_slots_assigned:16384")
-        });
+        wait_until("it knows the owner", SOON, || spare.says(&["CLUSTER", "INFO"], "cluster_slots_assigned:16384"));
         spare.call(&["CLUSTER", "SETSLOT", "0", "IMPORTING", &shards.servers[0].id()]);
         spare.call(&["CLUSTER", "SETSLOT", "0", "NODE", &spare.id()]);
         wait_finding(&node, "cluster-one-copy", "shard 4");
         let (code, said) = plan(lab, &node, &shards.section(NAME, "shards = 3\nreplicas = 0\n"));
-        assert!(
-            code == 2 && said.contains("carts: 4 shards") && !said.contains(&spare.name()),
-            "{said}"
-        );
+        assert!(code == 2 && said.contains("carts: 4 shards") && !said.contains(&spare.name()), "{said}");
     });
 }

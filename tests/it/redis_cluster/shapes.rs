@@ -22,17 +22,8 @@ fn reshape(lab: &Lab, node: &Node, text: &str, nodes: usize) {
     wait_well(node, nodes);
     let status = status(node);
     let rows = status["instances"].as_array().unwrap().iter();
-    let places = rows.map(|row| {
-        (
-            row["shard"].as_u64(),
-            row["address"].as_str().unwrap().split(':').next(),
-        )
-    });
-    assert_eq!(
-        std::collections::BTreeSet::from_iter(places).len(),
-        nodes,
-        "no host has two copies of a shard"
-    );
+    let places = rows.map(|row| (row["shard"].as_u64(), row["address"].as_str().unwrap().split(':').next()));
+    assert_eq!(std::collections::BTreeSet::from_iter(places).len(), nodes, "no host has two copies of a shard");
     assert_eq!(plan(lab, node, text).0, 0);
 }
 
@@ -40,11 +31,7 @@ fn reshape(lab: &Lab, node: &Node, text: &str, nodes: usize) {
 fn shards_come_from_spares_and_become_spares() {
     with_each_release(|lab, program| {
         // With this, Redis's default, a primary that gives its last slot away becomes a replica.
-        let options = [
-            "cluster-allow-replica-migration yes",
-            "requirepass secret",
-            "masterauth secret",
-        ];
+        let options = ["cluster-allow-replica-migration yes", "requirepass secret", "masterauth secret"];
         let mut shards = Shards::start(lab, program, Shards::THREE, &options);
         shards.fill("key:", 12_000, 500);
         let new = [4, 4, 5].map(|on| Server::start(lab, program, on, &options[..2]));
@@ -58,10 +45,7 @@ fn shards_come_from_spares_and_become_spares() {
         let (code, said) = plan(lab, &node, &format!("{base}shards = 5\n"));
         assert!(code == 1 && said.contains("this needs 4 spares"), "{said}");
         let (code, said) = plan(lab, &node, &format!("{base}shards = 4\n"));
-        assert!(
-            code == 2 && said.contains("3 -> 4 shards") && said.contains("of 16384 move"),
-            "{said}"
-        );
+        assert!(code == 2 && said.contains("3 -> 4 shards") && said.contains("of 16384 move"), "{said}");
         for (number, nodes) in [(4, 8), (3, 6)] {
             reshape(lab, &node, &format!("{base}shards = {number}\n"), nodes);
             shards.wait_closed(12_000 + LISTS);
@@ -79,14 +63,8 @@ fn shards_come_from_spares_and_become_spares() {
 fn a_redis_cluster_is_made_of_empty_instances_and_gets_more_and_fewer_replicas() {
     with_each_release(|lab, program| {
         let servers = Vec::from_iter((0..9).map(|number| Server::start(lab, program, number % 3 + 1, &[])));
-        let shards = Shards {
-            servers,
-            slots: Vec::new(),
-        };
-        let (node, base) = (
-            Node::alone(lab),
-            shards.section(NAME, &spares(&Vec::from_iter(&shards.servers[1..]))),
-        );
+        let shards = Shards { servers, slots: Vec::new() };
+        let (node, base) = (Node::alone(lab), shards.section(NAME, &spares(&Vec::from_iter(&shards.servers[1..]))));
         expect(&node, &["changes", "resume"], 0, "");
         let (code, said) = plan(lab, &node, &base);
         assert!(code == 1 && said.contains("shards = N"), "{said}");
@@ -137,9 +115,7 @@ fn a_seed_that_was_replaced_founds_no_second_redis_cluster() {
     expect(&node, &["changes", "resume"], 0, "");
     reshape(&lab, &node, &file, 6);
     expect(&node, &["redis-cluster", "replace", &seed.name(), "--yes"], 0, "");
-    wait_until("the seed is empty", FAILOVER, || {
-        seed.says(&["CLUSTER", "INFO"], "known_nodes:1\r")
-    });
+    wait_until("the seed is empty", FAILOVER, || seed.says(&["CLUSTER", "INFO"], "known_nodes:1\r"));
     wait_well(&node, 6);
     let (code, said) = apply(&lab, &node, &file, &["--overwrite"]);
     assert_eq!(code, 0, "{said}");

@@ -29,10 +29,7 @@ fn no_key_is_written_twice_when_the_giver_dies_half_way() {
     let Some(lab) = Lab::open() else { return };
     let (mut shards, tags) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
     let lists = |tag| Vec::from_iter((0..100).map(|number| format!("{tag}list:{number}")));
-    let (node, writers) = (
-        watcher(&lab, &shards, ""),
-        Writers::of(&shards, tags.iter().map(lists).collect()),
-    );
+    let (node, writers) = (watcher(&lab, &shards, ""), Writers::of(&shards, tags.iter().map(lists).collect()));
     expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
     let taker = wait_for_keys(&shards);
     while shards.servers[taker].number(&["DBSIZE"]) < 5_000 {}
@@ -51,9 +48,7 @@ fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
     shards.servers[0].call(&["CLUSTER", "BUMPEPOCH"]);
     let current = format!("cluster_current_epoch:{}\r", shards.servers[0].epoch());
     wait_until("all nodes know the source's epoch", FAILOVER, || {
-        shards
-            .running()
-            .all(|server| server.says(&["CLUSTER", "INFO"], &current))
+        shards.running().all(|server| server.says(&["CLUSTER", "INFO"], &current))
     });
     let node = watcher(&lab, &shards, "");
     expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
@@ -65,9 +60,7 @@ fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
     });
     let keys = shards.keys();
     shards.servers[target].restart();
-    wait_until("it replicates its successor", FAILOVER, || {
-        shards.servers[target].copies(&shards.servers[target + 1])
-    });
+    wait_until("it replicates its successor", FAILOVER, || shards.servers[target].copies(&shards.servers[target + 1]));
     assert_eq!(shards.keys(), keys);
 }
 
@@ -81,33 +74,23 @@ fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
     target.call(&["CLUSTER", "SETSLOT", "0", "IMPORTING", &source.id()]);
     target.call(&["CLUSTER", "SETSLOT", "0", "NODE", &target.id()]);
     target.call(&["SET", KEY_OF_SLOT_0, "kept"]);
-    wait_until("the source gives up the slot", FAILOVER, || {
-        source.own_slots().starts_with("1-")
-    });
+    wait_until("the source gives up the slot", FAILOVER, || source.own_slots().starts_with("1-"));
     source.call(&["CLUSTER", "BUMPEPOCH"]);
     let (outranks, migrated) = (format!("{} connected 1-", source.epoch()), " connected 0 ");
     let knows = |server: &Server, text| server.says(&["CLUSTER", "NODES"], text);
     // A node that lacks the source's new epoch would believe the outdated view at once.
     wait_until("all nodes know both", FAILOVER, || {
-        shards
-            .running()
-            .all(|server| knows(server, &outranks) && knows(server, migrated))
+        shards.running().all(|server| knows(server, &outranks) && knows(server, migrated))
     });
     let replica = &mut shards.servers[1];
     replica.call(&["CLUSTER", "SAVECONFIG"]);
     // The view of a replica that hears of the source's new epoch before it hears from the target.
-    replica.restart_with_view(|view| {
-        view.replace("connected 1-", "connected 0-")
-            .replace("connected 0 ", "connected ")
-    });
+    replica
+        .restart_with_view(|view| view.replace("connected 1-", "connected 0-").replace("connected 0 ", "connected "));
 
     let _node = watcher(&lab, &shards, "");
-    let [source, replica, target, ..] = &mut shards.servers[..] else {
-        unreachable!()
-    };
-    wait_until("the replica knows the slot's owner", FAILOVER, || {
-        knows(replica, migrated) && replica.copies(source)
-    });
+    let [source, replica, target, ..] = &mut shards.servers[..] else { unreachable!() };
+    wait_until("the replica knows the slot's owner", FAILOVER, || knows(replica, migrated) && replica.copies(source));
     source.kill();
     wait_until("it is promoted", FAILOVER, || {
         replica.is_primary() && target.says(&["CLUSTER", "INFO"], "cluster_state:ok")
@@ -132,16 +115,12 @@ fn changes_go_on_after_a_death_in_each() {
         for round in 0..rounds {
             wait_well(&cluster.nodes[0], 6);
             let script = "for _, key in ipairs(redis.call('KEYS', 'more:*')) do redis.call('DEL', key) end return 1";
-            shards
-                .owners()
-                .for_each(|server| _ = server.call(&["EVAL", script, "0"]));
+            shards.owners().for_each(|server| _ = server.call(&["EVAL", script, "0"]));
             shards.owners().nth(round % 3).unwrap().fill("more:", 6_000, 1_000);
             let keys: usize = shards.keys().iter().sum();
             assert!(keys > 3_000 + LISTS);
             let begin = [&RESHARD[..], &["--no-wait"]].concat();
-            wait_until("the resharding begins", FAILOVER, || {
-                run(&cluster.nodes[0], &begin).0 == 0
-            });
+            wait_until("the resharding begins", FAILOVER, || run(&cluster.nodes[0], &begin).0 == 0);
             std::thread::sleep(Duration::from_millis(round as u64 * 61 % 250));
             match round * 3 % 7 {
                 6 => {

@@ -31,20 +31,8 @@ fn beside_redis_cli() {
         let ranges = second.own_slots();
         let lowest: usize = ranges.split('-').next().unwrap().parse().unwrap();
         let mut other = Command::new("redis-cli");
-        other.args([
-            "--cluster",
-            "reshard",
-            &first.name(),
-            "--cluster-yes",
-            "--cluster-from",
-            &second.id(),
-        ]);
-        other.args([
-            "--cluster-to",
-            &first.id(),
-            "--cluster-slots",
-            &(shards.slots[1].0 - lowest).to_string(),
-        ]);
+        other.args(["--cluster", "reshard", &first.name(), "--cluster-yes", "--cluster-from", &second.id()]);
+        other.args(["--cluster-to", &first.id(), "--cluster-slots", &(shards.slots[1].0 - lowest).to_string()]);
         let (before, began) = (keys(), now());
         assert!(other.output().unwrap().status.success());
         println!(

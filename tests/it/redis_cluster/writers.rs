@@ -39,10 +39,7 @@ impl Writers {
     pub(super) fn paced(shards: &Shards, pause: Duration) -> Self {
         let keys = shards.slots.iter().map(|(first, last)| {
             let mut keys = (0..10_000).map(|number| format!("list:{number}"));
-            vec![
-                keys.find(|key| (*first..=*last).contains(&shards.servers[0].slot_of(key)))
-                    .unwrap(),
-            ]
+            vec![keys.find(|key| (*first..=*last).contains(&shards.servers[0].slot_of(key))).unwrap()]
         });
         Self::spawn(shards, keys.collect(), pause)
     }
@@ -60,12 +57,7 @@ impl Writers {
 
     fn spawn(shards: &Shards, keys: Vec<Vec<String>>, pause: Duration) -> Self {
         let shared = Arc::<Shared>::default();
-        let deaths = |server: &Server| {
-            (
-                server.address,
-                (server.deaths.clone(), server.deaths.load(Ordering::SeqCst)),
-            )
-        };
+        let deaths = |server: &Server| (server.address, (server.deaths.clone(), server.deaths.load(Ordering::SeqCst)));
         let threads = keys.into_iter().map(|keys| {
             let mut writer = Writer {
                 addresses: shards.servers.iter().map(|server| server.address).collect(),

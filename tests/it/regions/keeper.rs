@@ -34,14 +34,7 @@ impl Keeper {
         let port = lab.port();
         let folder = lab.folder().join(format!("keeper-{port}"));
         let node = node.port;
-        let mut keeper = Self {
-            host,
-            port,
-            folder,
-            node,
-            words,
-            process: None,
-        };
+        let mut keeper = Self { host, port, folder, node, words, process: None };
         keeper.restart();
         keeper
     }
@@ -50,9 +43,7 @@ impl Keeper {
         let mut command = cfgserver();
         command.args(["keeper", "--listen", &format!("{}:{}", self.host, self.port), "--dir"]);
         command.arg(self.folder.join("data"));
-        command
-            .args(["--node", &format!("127.0.0.1:{}", self.node)])
-            .args(&self.words);
+        command.args(["--node", &format!("127.0.0.1:{}", self.node)]).args(&self.words);
         std::fs::create_dir_all(&self.folder).unwrap();
         self.process = Some(Process::start(&mut command, &self.folder.join("log")));
     }
@@ -94,11 +85,7 @@ impl Fleet {
         let (east, west) = (replica(EAST), [replica(WEST), replica(WEST)]);
         primary.call(&["SET", "k", "v"]);
         let node = Node::alone(lab);
-        let fleet = Self {
-            east: [primary, east],
-            west,
-            node,
-        };
+        let fleet = Self { east: [primary, east], west, node };
         let instance = |host: &str, redis: &Redis| format!("\"{host}:{}\"", redis.port);
         let instances: Vec<String> = [EAST, WEST]
             .into_iter()
@@ -126,10 +113,7 @@ impl Fleet {
 
     /// How many copies of all data the instances have sent since they were started.
     fn copies(&self) -> u64 {
-        self.east
-            .iter()
-            .map(|redis| redis.info("sync_full").parse().unwrap_or(0))
-            .sum()
+        self.east.iter().map(|redis| redis.info("sync_full").parse().unwrap_or(0)).sum()
     }
 
     fn write(&self, primary: &Redis, value: &str) {
@@ -192,17 +176,12 @@ fn goes_on_where_it_was(server: Option<PathBuf>) {
     };
     let mut fleet = Fleet::start(&lab, &server);
     let mut keeper = Keeper::start(&lab, &fleet.node, EAST);
-    wait_until("the west gets its data through the keeper", FAILOVER, || {
-        fleet.follows(keeper.port)
-    });
+    wait_until("the west gets its data through the keeper", FAILOVER, || fleet.follows(keeper.port));
     fleet.write(&fleet.east[0], "one");
     wait_until("it has the first writes", SOON, || fleet.west_has("one"));
     let history = fleet.node.call(&["CFG", "HISTORY"]);
     let line = format!("keeper {EAST}:{}: groups 0 -> 1", keeper.port);
-    assert!(
-        history.items().iter().any(|shown| shown.text().contains(&line)),
-        "{history}"
-    );
+    assert!(history.items().iter().any(|shown| shown.text().contains(&line)), "{history}");
     let copies = fleet.copies();
 
     // The west is away for longer than the backlog of the primary lasts.
@@ -218,9 +197,7 @@ fn goes_on_where_it_was(server: Option<PathBuf>) {
     keeper.kill();
     std::fs::remove_dir_all(keeper.folder.join("data")).unwrap();
     fleet.write(&fleet.east[0], "three");
-    wait_until("the west copies the primary itself", FAILOVER, || {
-        fleet.west_has("three")
-    });
+    wait_until("the west copies the primary itself", FAILOVER, || fleet.west_has("three"));
     keeper.restart();
 
     // The primary dies.
@@ -244,15 +221,12 @@ fn moves_there_and_back(server: Option<PathBuf>) {
     let answer = fleet.node.call(&["SENTINEL", "SET", GROUP, "auth-pass", PASSWORD]);
     assert!(answer.is_ok(), "{answer}");
     let keepers = [EAST, WEST].map(|host| Keeper::start(&lab, &fleet.node, host));
-    wait_until("the west gets its data through a keeper", FAILOVER, || {
-        fleet.follows(keepers[0].port)
-    });
+    wait_until("the west gets its data through a keeper", FAILOVER, || fleet.follows(keepers[0].port));
     assert!(fleet.node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
     let copies = fleet.copies();
-    for (region, to, from, keeper) in [
-        ("nj", &fleet.west, &fleet.east, &keepers[1]),
-        ("bj", &fleet.east, &fleet.west, &keepers[0]),
-    ] {
+    for (region, to, from, keeper) in
+        [("nj", &fleet.west, &fleet.east, &keepers[1]), ("bj", &fleet.east, &fleet.west, &keepers[0])]
+    {
         let switch = |how: &str| {
             let place = format!("127.0.0.1:{}", fleet.node.port);
             let words = ["region", "switch", region, how, "--node", &place];
@@ -263,16 +237,12 @@ fn moves_there_and_back(server: Option<PathBuf>) {
         let (code, text) = switch("--yes");
         assert_eq!(code, 0, "{text}");
         let primary = fleet.node.primary_of(GROUP);
-        let primary = to
-            .iter()
-            .find(|redis| redis.port == primary)
-            .expect("it is in the other region");
+        let primary = to.iter().find(|redis| redis.port == primary).expect("it is in the other region");
         // Not more than the backlog has: before Redis 7.0, other replicas are cut off for a second.
         assert!(primary.call(&["SET", "k", region]).is_ok());
         wait_until("the region that was left follows the keeper there", FAILOVER, || {
             let follows = |redis: &Redis| redis.info("master_port") == keeper.port.to_string();
-            from.iter()
-                .any(|redis| follows(redis) && redis.info("master_link_status") == "up")
+            from.iter().any(|redis| follows(redis) && redis.info("master_link_status") == "up")
         });
         let has = |redis: &Redis| redis.call(&["GET", "k"]).text() == region;
         wait_until("all have the last write", SOON, || from.iter().chain(to).all(has));
@@ -298,10 +268,7 @@ fn a_group_that_speaks_tls_has_a_keeper_with_a_certificate() {
         let secured = files(&format!("redis-{port}")).map(|(option, file)| format!("{option} {file}"));
         let port = format!("tls-port {port}");
         let lines = [&port, "tls-replication yes", "appendonly no"].into_iter();
-        let lines: Vec<&str> = lines
-            .chain(secured.iter().map(String::as_str))
-            .chain([follow])
-            .collect();
+        let lines: Vec<&str> = lines.chain(secured.iter().map(String::as_str)).chain([follow]).collect();
         start(&lab, host, &lines)
     };
     let ports = [lab.port(), lab.port()];
@@ -321,9 +288,7 @@ fn a_group_that_speaks_tls_has_a_keeper_with_a_certificate() {
     let keeper = Keeper::start_with(&lab, node, EAST, words("keeper"));
     let follows =
         |port: u16| replica.info("master_port") == port.to_string() && replica.info("master_link_status") == "up";
-    wait_until("the replica gets its data through the keeper", FAILOVER, || {
-        follows(keeper.port)
-    });
+    wait_until("the replica gets its data through the keeper", FAILOVER, || follows(keeper.port));
     primary.call(&["SET", "k", "two"]);
     wait_until("it has the write", SOON, || replica.call(&["GET", "k"]).text() == "two");
     assert_eq!(primary.info("sync_full"), "1");
@@ -351,52 +316,32 @@ fn a_keeper_has_what_died_with_the_primary() {
     assert!(primary.call(&["SET", "last", "lost"]).is_ok());
     let written = primary.info("master_repl_offset").parse::<u64>().unwrap();
     assert!(primary.call(&["SET", "behind it", &"x".repeat(100_000)]).is_ok());
-    wait_until("the keeper has it on disk", SOON, || {
-        keeper.saved(GROUP) >= written + 50_000
-    });
+    wait_until("the keeper has it on disk", SOON, || keeper.saved(GROUP) >= written + 50_000);
     keeper.kill();
     primary.kill();
     replica.thaw();
-    wait_until("the replica is the primary", FAILOVER, || {
-        node.primary_of(GROUP) == replica.port
-    });
+    wait_until("the replica is the primary", FAILOVER, || node.primary_of(GROUP) == replica.port);
     assert_ne!(replica.call(&["GET", "last"]).text(), "lost", "it has everything");
     keeper.restart();
     let report = || node.call(&["CFG", "LOST", GROUP]).text().to_owned();
-    wait_until("the keeper has told what was lost", FAILOVER, || {
-        report().contains("keeper-file")
-    });
+    wait_until("the keeper has told what was lost", FAILOVER, || report().contains("keeper-file"));
     let report: serde_json::Value = serde_json::from_str(&report()).unwrap();
     let lost = &report[0];
-    assert!(
-        lost["writes"].as_u64().is_some_and(|writes| (2..=42).contains(&writes)),
-        "{lost}"
-    );
+    assert!(lost["writes"].as_u64().is_some_and(|writes| (2..=42).contains(&writes)), "{lost}");
     assert_eq!(lost["writes"], lost["keys"]);
     let commands = std::fs::read(lost["keeper-file"].as_str().unwrap()).unwrap();
     let last = b"$4\r\nlast\r\n$4\r\nlost\r\n";
     assert!(commands.windows(last.len()).any(|bytes| bytes == last));
-    let (code, text) = shown(
-        &cfgserver()
-            .args(["lost", "--node", &format!("127.0.0.1:{}", node.port)])
-            .output()
-            .unwrap(),
-    );
-    assert!(
-        code == 0 && text.contains("at least") && text.contains("saved by keeper"),
-        "{text}"
-    );
+    let (code, text) =
+        shown(&cfgserver().args(["lost", "--node", &format!("127.0.0.1:{}", node.port)]).output().unwrap());
+    assert!(code == 0 && text.contains("at least") && text.contains("saved by keeper"), "{text}");
 }
 
 #[test]
 fn a_group_that_is_monitored_again_finds_its_replicas_behind_a_keeper() {
     let Some(lab) = Lab::open() else { return };
     let primary = start(&lab, EAST, &["appendonly no"]);
-    let replica = start(
-        &lab,
-        WEST,
-        &["appendonly no", &format!("replicaof {EAST} {}", primary.port)],
-    );
+    let replica = start(&lab, WEST, &["appendonly no", &format!("replicaof {EAST} {}", primary.port)]);
     primary.call(&["SET", "k", "one"]);
     let node = Node::alone(&lab);
     node.apply_fleet(&format!(
@@ -419,8 +364,6 @@ fn a_group_that_is_monitored_again_finds_its_replicas_behind_a_keeper() {
         listed.items().iter().any(|one| one.field("port") == Some(&port))
     });
     primary.call(&["SET", "k", "two"]);
-    wait_until("it has the next write", FAILOVER, || {
-        replica.call(&["GET", "k"]).text() == "two"
-    });
+    wait_until("it has the next write", FAILOVER, || replica.call(&["GET", "k"]).text() == "two");
     wait_until("it follows the keeper again", FAILOVER, follows);
 }

@@ -72,18 +72,10 @@ fn clients_of_sentinel_are_shown_the_replicas_of_their_region_while_one_is_in_sy
         listed(&node, "REPLICAS") == [in_bj, in_nj].into()
     });
     shard.apply(&node, WEST);
-    wait_until("clients in nj are shown its replica", SOON, || {
-        listed(&node, "REPLICAS") == [in_nj].into()
-    });
-    assert!(
-        node.call(&["SENTINEL", "SET", "sigma-server1", "replicas-listed", "all"])
-            .is_ok()
-    );
+    wait_until("clients in nj are shown its replica", SOON, || listed(&node, "REPLICAS") == [in_nj].into());
+    assert!(node.call(&["SENTINEL", "SET", "sigma-server1", "replicas-listed", "all"]).is_ok());
     assert_eq!(listed(&node, "REPLICAS"), [in_bj, in_nj].into());
-    assert!(
-        node.call(&["SENTINEL", "SET", "sigma-server1", "replicas-listed", "near"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "SET", "sigma-server1", "replicas-listed", "near"]).is_ok());
     assert_eq!(listed(&node, "REPLICAS"), [in_nj].into());
     shard.apply(&node, NOWHERE);
     assert_eq!(listed(&node, "REPLICAS"), [in_bj, in_nj].into(), "clients of no region");
@@ -97,16 +89,12 @@ fn bdrp_reads_from_the_replicas_of_its_region() {
     shard.apply(&node, EAST);
     wait_until("both replicas serve reads", SOON, || {
         let document = node.call(&["CFG", "TOPOLOGY", "sigma"]);
-        ["bj", "nj"]
-            .iter()
-            .all(|region| document.text().contains(&format!("\"region\":\"{region}\"}}")))
+        ["bj", "nj"].iter().all(|region| document.text().contains(&format!("\"region\":\"{region}\"}}")))
     });
     let proxy = "[proxy]\nkind = \"bdrp\"\ntemplate = \"b.yml\"\noutput = \"live.yml\"\nrun = [\"sleep\", \"1000\"]\n\
                  [pools]\nallow-key-moves = [\"sigma\"]\n";
-    let replicas = [
-        ("", format!("{EAST}:{}", shard.in_bj.port)),
-        ("region = \"nj\"\n", format!("{WEST}:{}", shard.in_nj.port)),
-    ];
+    let replicas =
+        [("", format!("{EAST}:{}", shard.in_bj.port)), ("region = \"nj\"\n", format!("{WEST}:{}", shard.in_nj.port))];
     for (region, replica) in replicas {
         let mut agent = Agent::new(&lab, &[node.port], &format!("{region}{proxy}"));
         std::fs::write(agent.file("b.yml"), "sigma:\n  listen: 127.0.0.1:1\n  redis: true\n").unwrap();

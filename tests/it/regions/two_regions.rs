@@ -52,17 +52,11 @@ fn primaries_switch_to_another_region_and_back_without_losing_a_write() {
     assert!(table.contains("nj can take over 2 of 2 groups."), "{table}");
 
     let (code, text) = region(&node, &["switch", "nj", "--check"]);
-    assert!(
-        code == 2 && text.contains("2 groups move their primaries to nj"),
-        "{code} {text}"
-    );
+    assert!(code == 2 && text.contains("2 groups move their primaries to nj"), "{code} {text}");
     one.call(&["SET", "last", "write"]);
     let (code, text) = region(&node, &["switch", "nj", "--yes", "--reason", "rehearsal"]);
     assert_eq!(code, 0, "{text}");
-    assert_eq!(
-        ["orders-0", "orders-1"].map(|group| primary(&node, group)),
-        [WEST, WEST]
-    );
+    assert_eq!(["orders-0", "orders-1"].map(|group| primary(&node, group)), [WEST, WEST]);
     assert_eq!(its.call(&["GET", "last"]).text(), "write");
     its.call(&["SET", "there", "too"]);
 
@@ -71,16 +65,10 @@ fn primaries_switch_to_another_region_and_back_without_losing_a_write() {
     });
     let (code, text) = region(&node, &["switch", "bj", "--group", "orders-0", "--yes"]);
     assert_eq!(code, 0, "{text}");
-    assert_eq!(
-        ["orders-0", "orders-1"].map(|group| primary(&node, group)),
-        [EAST, WEST]
-    );
+    assert_eq!(["orders-0", "orders-1"].map(|group| primary(&node, group)), [EAST, WEST]);
     assert_eq!(one.call(&["GET", "there"]).text(), "too");
     let (code, text) = region(&node, &["switch", "sh", "--yes"]);
-    assert!(
-        code == 1 && text.contains("there is no region sh, but bj, nj"),
-        "{code} {text}"
-    );
+    assert!(code == 1 && text.contains("there is no region sh, but bj, nj"), "{code} {text}");
 }
 
 #[test]
@@ -88,15 +76,9 @@ fn a_region_that_is_lost_is_taken_over_when_an_operator_says_so() {
     let Some(lab) = Lab::open() else { return };
     let [mut one, its] = pair(&lab, EAST, WEST);
     let node = in_regions(&lab, &[&[&one, &its]]);
-    assert!(
-        node.call(&["SENTINEL", "SET", "orders-0", "failover-region", "same"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "SET", "orders-0", "failover-region", "same"]).is_ok());
     let (code, text) = region(&node, &["takeover", "nj", "--lost", "bj"]);
-    assert!(
-        code == 1 && text.contains("cfgserver region switch nj"),
-        "{code} {text}"
-    );
+    assert!(code == 1 && text.contains("cfgserver region switch nj"), "{code} {text}");
 
     one.kill();
     wait_until("the failover waits for an operator", FAILOVER, || {
@@ -124,15 +106,7 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
         format!("[pools.carts-{home}]\nhome = \"{home}\"\nservers = [{{ name = \"s1\", group = \"{group}\" }}]\n")
     };
     let zones = format!("[zones]\neast = \"{EAST}/32\"\nwest = \"{WEST}/32\"\n");
-    node.apply_fleet(
-        &[
-            zones,
-            REGIONS.to_owned(),
-            pool("bj", "orders-0"),
-            pool("nj", "orders-1"),
-        ]
-        .concat(),
-    );
+    node.apply_fleet(&[zones, REGIONS.to_owned(), pool("bj", "orders-0"), pool("nj", "orders-1")].concat());
     let primaries = || ["orders-0", "orders-1"].map(|group| primary(&node, group));
     let (_, table) = region(&node, &[]);
     assert!(table.contains("1 group is outside home region nj"), "{table}");
@@ -140,21 +114,14 @@ fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
     // Both are away now, and return in opposite directions.
     let (code, text) = region(&node, &["switch", "nj", "--pool", "carts-bj", "--yes"]);
     assert_eq!(code, 0, "{text}");
-    wait_until("the old primary follows", SOON, || {
-        region(&node, &["home", "--check"]).1.contains("2 groups move")
-    });
+    wait_until("the old primary follows", SOON, || region(&node, &["home", "--check"]).1.contains("2 groups move"));
     groups[0][1].call(&["SET", "last", "write"]);
     let (code, text) = region(&node, &["home", "--yes"]);
     assert_eq!((code, primaries()), (0, [EAST, WEST].map(str::to_owned)), "{text}");
     assert_eq!(groups[0][0].call(&["GET", "last"]).text(), "write");
-    assert_eq!(
-        region(&node, &["home"]),
-        (0, "all primaries are in the home region\n".to_owned())
-    );
+    assert_eq!(region(&node, &["home"]), (0, "all primaries are in the home region\n".to_owned()));
 
-    wait_until("the switch away is possible", SOON, || {
-        region(&node, &["switch", "bj", "--yes"]).0 == 0
-    });
+    wait_until("the switch away is possible", SOON, || region(&node, &["switch", "bj", "--yes"]).0 == 0);
     assert_eq!(primaries(), [EAST, EAST]);
     assert!(node.call(&["CFG", "STATUS"]).text().contains("away-from-home"));
     wait_until("a failover by an operator leads home", FAILOVER, || {

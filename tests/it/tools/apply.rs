@@ -17,19 +17,14 @@ impl Operator<'_> {
         let file = self.lab.folder().join("fleet.toml");
         fs::write(&file, text).unwrap();
         let address = format!("127.0.0.1:{}", self.node.port);
-        let output = cfgserver()
-            .args(command)
-            .arg(&file)
-            .env("CFGSERVER_NODES", format!("127.0.0.1:1,{address}"))
-            .output();
+        let output =
+            cfgserver().args(command).arg(&file).env("CFGSERVER_NODES", format!("127.0.0.1:1,{address}")).output();
         shown(&output.unwrap())
     }
 
     fn export(&self) -> String {
         let address = format!("127.0.0.1:{}", self.node.port);
-        let output = cfgserver()
-            .args(["export", "--format", "toml", "--node", &address])
-            .output();
+        let output = cfgserver().args(["export", "--format", "toml", "--node", &address]).output();
         String::from_utf8(output.unwrap().stdout).unwrap()
     }
 }
@@ -43,9 +38,7 @@ fn a_fleet_is_made_from_its_file() {
     let port = primary.port.to_string();
     primary.call(&["SET", "k", "v"]);
     replica.call(&["REPLICAOF", "127.0.0.1", &port]);
-    wait_until("the replica has its copy", SOON, || {
-        replica.call(&["GET", "k"]).text() == "v"
-    });
+    wait_until("the replica has its copy", SOON, || replica.call(&["GET", "k"]).text() == "v");
     let text = format!(
         "[defaults]\nquorum = 1\n[pools.sigma]\nservers = [\n\
          {{ name = \"server1\", instances = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"] }},\n\
@@ -54,34 +47,17 @@ fn a_fleet_is_made_from_its_file() {
     );
     let (code, plan) = operator.run(&["plan"], &text);
     assert_eq!(code, 2, "{plan}");
-    assert!(
-        plan.contains("0 groups to change, 2 to add, 0 to remove. Nothing was done."),
-        "{plan}"
-    );
-    assert_eq!(
-        operator.run(&["apply"], &text).0,
-        64,
-        "without a terminal it needs --yes"
-    );
+    assert!(plan.contains("0 groups to change, 2 to add, 0 to remove. Nothing was done."), "{plan}");
+    assert_eq!(operator.run(&["apply"], &text).0, 64, "without a terminal it needs --yes");
     assert_eq!(node.primary_of("sigma-server1"), 0);
 
     let (code, applied) = operator.run(&["apply", "--yes"], &text);
     assert_eq!(code, 0, "{applied}");
-    assert_eq!(
-        (node.primary_of("sigma-server1"), node.primary_of("sigma-server2")),
-        (empty.port, primary.port)
-    );
+    assert_eq!((node.primary_of("sigma-server1"), node.primary_of("sigma-server2")), (empty.port, primary.port));
     let followed = other.call(&["ROLE"]);
-    assert_eq!(
-        followed.items()[0].text(),
-        "slave",
-        "the second empty instance follows the first: {followed}"
-    );
+    assert_eq!(followed.items()[0].text(), "slave", "the second empty instance follows the first: {followed}");
     let placed = node.call(&["CFG", "LOCATE", "sigma", "k"]);
-    assert!(
-        placed.items()[0].field("group").unwrap().starts_with("sigma-server"),
-        "{placed}"
-    );
+    assert!(placed.items()[0].field("group").unwrap().starts_with("sigma-server"), "{placed}");
 
     let (code, again) = operator.run(&["plan"], &text);
     assert_eq!(code, 0, "{again}");
@@ -93,10 +69,7 @@ fn a_fleet_is_made_from_its_file() {
     let wrong = text.replace("server2", "server3");
     let (code, refused) = operator.run(&["apply", "--yes"], &wrong);
     assert_eq!(code, 1, "{refused}");
-    assert!(
-        refused.contains("fleet.toml:") && refused.contains("Nothing was done."),
-        "{refused}"
-    );
+    assert!(refused.contains("fleet.toml:") && refused.contains("Nothing was done."), "{refused}");
 }
 
 #[test]
@@ -112,15 +85,9 @@ fn instances_with_data_of_their_own_are_not_put_into_one_group() {
     );
     let operator = Operator { lab: &lab, node: &node };
     let (code, silent) = operator.run(&["apply", "--yes"], &text);
-    assert!(
-        code == 1 && silent.contains("127.0.0.1:1 does not answer: connection refused"),
-        "{silent}"
-    );
+    assert!(code == 1 && silent.contains("127.0.0.1:1 does not answer: connection refused"), "{silent}");
     let (code, refused) = operator.run(&["apply", "--yes"], &text.replace(", \"127.0.0.1:1\"", ""));
-    assert!(
-        code == 1 && refused.contains("neither replicates from the other"),
-        "{refused}"
-    );
+    assert!(code == 1 && refused.contains("neither replicates from the other"), "{refused}");
     assert_eq!(other.call(&["GET", "b"]).text(), "1");
 }
 
@@ -141,11 +108,7 @@ fn the_pools_of_proxies_are_imported() {
     );
     fs::write(&proxy, text).unwrap();
     let address = format!("127.0.0.1:{}", node.port);
-    let imported = cfgserver()
-        .args(["import", "--format", "toml", "--to", &address])
-        .arg(&proxy)
-        .output()
-        .unwrap();
+    let imported = cfgserver().args(["import", "--format", "toml", "--to", &address]).arg(&proxy).output().unwrap();
     let fleet = String::from_utf8(imported.stdout).unwrap();
     assert_eq!(fleet.matches("group = \"shard-1\"").count(), 2, "{fleet}");
     let (code, applied) = operator.run(&["apply", "--yes", "--no-wait"], &fleet);
@@ -159,10 +122,7 @@ fn the_pools_of_proxies_are_imported() {
     assert!(promoted.is_ok(), "{promoted}");
     cluster.wait_primary("shard-1", second);
     let versions: Vec<u64> = cluster.nodes.iter().map(version).collect();
-    assert!(
-        versions[0] > before && versions.iter().all(|version| *version == versions[0]),
-        "{versions:?}"
-    );
+    assert!(versions[0] > before && versions.iter().all(|version| *version == versions[0]), "{versions:?}");
     group.wait_all_follow(second);
 }
 
@@ -199,10 +159,7 @@ fn the_file_takes_over_what_was_changed_by_hand_and_nothing_else() {
     let edited = text.replace("quorum = 1", "quorum = 2");
     fs::write(&file, &edited).unwrap();
     let (code, printed) = run(&["export", "--update"]);
-    assert!(
-        code == 0 && printed.contains("Edits that have not been applied yet were kept"),
-        "{printed}"
-    );
+    assert!(code == 0 && printed.contains("Edits that have not been applied yet were kept"), "{printed}");
     assert_eq!(fs::read_to_string(&file).unwrap(), edited.replace("3000", "60000"));
     assert_eq!(fs::metadata(&file).unwrap().mode() & 0o7777, 0o640);
 
@@ -246,10 +203,7 @@ fn instances_are_named_in_the_file_in_the_export_and_in_commands() {
     let text = format!("[defaults]\nquorum = 1\n[groups.shop]\ninstances = [\"{first}\", \"{second}\"]\n");
     let (code, refused) = operator.run(&["plan"], &text);
     assert!(code == 1 && refused.contains("resolve-hostnames yes"), "{refused}");
-    assert!(
-        node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]).is_ok());
     node.apply_fleet(&text);
     let exports = |instances: &[&String]| {
         let wanted = format!("instances = {instances:?}");
@@ -266,9 +220,7 @@ fn instances_are_named_in_the_file_in_the_export_and_in_commands() {
     wait_until("the failover to a name is accepted", SOON, || {
         node.call(&["SENTINEL", "FAILOVER", "shop", "TO", &third]).is_ok()
     });
-    wait_until("it is the primary", SOON, || {
-        node.primary_of("shop") == instances[2].port
-    });
+    wait_until("it is the primary", SOON, || node.primary_of("shop") == instances[2].port);
     assert!(node.call(&["CFG", "REPLICA", "REMOVE", "shop", &second]).is_ok());
     exports(&[&first, &third]);
 }
@@ -313,10 +265,7 @@ fn a_file_that_names_the_members_of_an_existing_group_changes_nothing() {
 fn made_of_names(lab: &Lab) -> (Node, Group) {
     let node = Node::alone(lab);
     let group = Group::start(lab, "shop", 2);
-    assert!(
-        node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]).is_ok());
     node.apply_fleet(&file_with_names(&group));
     (node, group)
 }
@@ -332,20 +281,14 @@ fn reads_are_switched_and_a_former_member_is_forgotten_by_name() {
     });
     let reads = node.call(&["CFG", "READS", "shop"]);
     let off = reads.items().iter().filter(|one| one.field("reads") == Some("off"));
-    assert_eq!(
-        Vec::from_iter(off.filter_map(|one| one.field("port"))),
-        [&port],
-        "{reads}"
-    );
+    assert_eq!(Vec::from_iter(off.filter_map(|one| one.field("port"))), [&port], "{reads}");
     let refused = node.call(&["CFG", "READS", "shop", &stranger, "off"]);
     assert!(refused.text().starts_with("ERR No such replica"), "{refused}");
 
     assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
     let removed = node.call(&["CFG", "REPLICA", "REMOVE", "shop", &replica]);
     assert!(removed.is_ok(), "{removed}");
-    wait_until("the replica has left", SOON, || {
-        node.call(&["SENTINEL", "REPLICAS", "shop"]).items().len() == 1
-    });
+    wait_until("the replica has left", SOON, || node.call(&["SENTINEL", "REPLICAS", "shop"]).items().len() == 1);
     let monitor = || node.call(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &port, "1"]);
     assert!(node.call(&["CFG", "REPLICA", "FORGET", &stranger]).is_ok());
     let taken = monitor();
@@ -391,12 +334,7 @@ fn an_export_from_a_node_without_the_names_option_has_addresses() {
     let operator = Operator { lab: &lab, node: &node };
     assert!(operator.export().contains(&format!("\"localhost:{port}\"")));
     let older = format!("127.0.0.1:{}", without_names_option(&lab, &node));
-    let output = cfgserver()
-        .args(["export", "--format", "toml", "--node", &older])
-        .output();
+    let output = cfgserver().args(["export", "--format", "toml", "--node", &older]).output();
     let (code, exported) = shown(&output.unwrap());
-    assert!(
-        code == 0 && exported.contains(&format!("\"127.0.0.1:{port}\"")),
-        "{exported}"
-    );
+    assert!(code == 0 && exported.contains(&format!("\"127.0.0.1:{port}\"")), "{exported}");
 }

@@ -20,10 +20,7 @@ fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
 #[track_caller]
 fn expect(node: &Node, arguments: &[&str], code: i32, words: &[&str]) -> String {
     let (found, text) = run(node, arguments);
-    assert!(
-        found == code && words.iter().all(|word| text.contains(word)),
-        "{arguments:?}: {found}: {text}"
-    );
+    assert!(found == code && words.iter().all(|word| text.contains(word)), "{arguments:?}: {found}: {text}");
     text
 }
 
@@ -41,22 +38,12 @@ fn group_add_warns_of_each_mistake_with_its_line_and_still_adds_the_group() {
     let Some(lab) = Lab::open() else { return };
     let node = Node::alone(&lab);
     let group = Group::start_with(&lab, "orders", 1, &["appendonly no"]);
-    let [primary, replica] = &group.members[..] else {
-        unreachable!()
-    };
+    let [primary, replica] = &group.members[..] else { unreachable!() };
     group.members.iter().for_each(|redis| redis.set_password("secret"));
     primary.call(&["CONFIG", "SET", "masterauth", ""]);
     fs::remove_dir_all(replica.folder()).unwrap();
     let (first, second) = (primary.address().to_string(), replica.address().to_string());
-    let arguments = [
-        "group",
-        "add",
-        "orders",
-        &first,
-        "--set",
-        "auth-pass=secret",
-        "--check-rewrite",
-    ];
+    let arguments = ["group", "add", "orders", &first, "--set", "auth-pass=secret", "--check-rewrite"];
     let login = format!("{first} cannot log in to {second} as its replica: it has no masterauth");
     let file = format!("{second} cannot rewrite its configuration file");
     let text = expect(&node, &arguments, 0, &["Added", &login, &file, "\"appendonly yes\""]);
@@ -72,12 +59,7 @@ fn group_add_warns_of_each_mistake_with_its_line_and_still_adds_the_group() {
     assert!(!text.contains("masterauth"), "{text}");
 
     let sound = Group::start(&lab, "sound", 1);
-    let text = expect(
-        &node,
-        &["group", "add", "sound", &sound.members[0].address().to_string()],
-        0,
-        &[],
-    );
+    let text = expect(&node, &["group", "add", "sound", &sound.members[0].address().to_string()], 0, &[]);
     assert!(!text.contains("Warning"), "{text}");
 }
 
@@ -107,25 +89,12 @@ fn a_switchover_takes_a_host_prints_json_and_shows_in_the_status_of_a_small_flee
     add(&node, &from);
     wait_healthy(&node);
     expect(&node, &["status"], 0, &["orders", &from]);
-    expect(
-        &node,
-        &["switchover", "orders", "--to", EAST],
-        1,
-        &["already the primary"],
-    );
+    expect(&node, &["switchover", "orders", "--to", EAST], 1, &["already the primary"]);
     let text = expect(&node, &["switchover", "orders", "--to", WEST, "--json"], 0, &[]);
     let result: Json = serde_json::from_str(text.lines().next().unwrap()).unwrap();
-    assert_eq!(
-        (&result["to"], &result["may-lose-writes"]),
-        (&Json::from(to.as_str()), &Json::from(false))
-    );
+    assert_eq!((&result["to"], &result["may-lose-writes"]), (&Json::from(to.as_str()), &Json::from(false)));
     wait_healthy(&node);
-    expect(
-        &node,
-        &["status"],
-        0,
-        &[&to, &format!(" ago, from {from} (not automatic)")],
-    );
+    expect(&node, &["status"], 0, &[&to, &format!(" ago, from {from} (not automatic)")]);
 }
 
 #[test]
@@ -136,12 +105,7 @@ fn a_failover_replaces_a_primary_that_has_hung_a_moment_ago() {
     add(&node, &group.members[0].address().to_string());
     wait_healthy(&node);
     group.members[0].freeze();
-    expect(
-        &node,
-        &["failover", "orders", "--yes"],
-        0,
-        &["may be lost", "is the primary of orders"],
-    );
+    expect(&node, &["failover", "orders", "--yes"], 0, &["may be lost", "is the primary of orders"]);
     assert_eq!(node.primary_of("orders"), group.members[1].port);
 }
 
@@ -150,42 +114,17 @@ fn a_drain_takes_a_host_name() {
     let lab = Lab::bare();
     let cluster = Cluster::start(&lab, 1);
     let drain = ["drain", "localhost", "--check"];
-    expect(
-        &cluster.nodes[0],
-        &drain,
-        1,
-        &["127.0.0.1 cannot be drained", "lose their majority"],
-    );
-    expect(
-        &cluster.nodes[0],
-        &["undrain", "localhost"],
-        0,
-        &["localhost was not drained"],
-    );
-    expect(
-        &cluster.nodes[0],
-        &["drain", "no-such-host.invalid", "--check"],
-        1,
-        &["cannot resolve"],
-    );
+    expect(&cluster.nodes[0], &drain, 1, &["127.0.0.1 cannot be drained", "lose their majority"]);
+    expect(&cluster.nodes[0], &["undrain", "localhost"], 0, &["localhost was not drained"]);
+    expect(&cluster.nodes[0], &["drain", "no-such-host.invalid", "--check"], 1, &["cannot resolve"]);
 }
 
 #[test]
 fn no_argument_of_maintenance_is_ignored() {
     let lab = Lab::bare();
     let node = Node::alone(&lab);
-    expect(
-        &node,
-        &["maintenance", "resume", "--watch"],
-        0,
-        &["Resumed maintenance."],
-    );
-    expect(
-        &node,
-        &["maintenance", "pause", "orders"],
-        64,
-        &["cfgserver group pause orders"],
-    );
+    expect(&node, &["maintenance", "resume", "--watch"], 0, &["Resumed maintenance."]);
+    expect(&node, &["maintenance", "pause", "orders"], 64, &["cfgserver group pause orders"]);
     assert!(!expect(&node, &["maintenance"], 0, &[]).contains("paused"));
     expect(&node, &["maintenance", "pause"], 0, &["Paused maintenance."]);
     expect(&node, &["pause", "orders"], 64, &["cfgserver group pause GROUP"]);
@@ -198,17 +137,10 @@ fn an_applied_export_is_no_drift_and_a_pattern_shows_values_that_agree() {
     let group = Group::start(&lab, "orders", 1);
     group.members.iter().for_each(|redis| redis.set_password("secret"));
     let primary = group.members[0].address().to_string();
-    expect(
-        &node,
-        &["group", "add", "orders", &primary, "--set", "auth-pass=secret"],
-        0,
-        &[],
-    );
+    expect(&node, &["group", "add", "orders", &primary, "--set", "auth-pass=secret"], 0, &[]);
     wait_healthy(&node);
     let file = lab.folder().join("fleet.toml");
-    let exported = cfgserver()
-        .args(["export", "--format", "toml", "--node", &node.address().to_string()])
-        .output();
+    let exported = cfgserver().args(["export", "--format", "toml", "--node", &node.address().to_string()]).output();
     fs::write(&file, exported.unwrap().stdout).unwrap();
     expect(&node, &["apply", file.to_str().unwrap(), "--yes"], 0, &[]);
     expect(&node, &["status"], 0, &["nothing changed since"]);
@@ -224,12 +156,7 @@ fn a_user_gets_another_password_and_is_disabled_without_locking_everybody_out() 
     let file = lab.folder().join("ops.password");
     let with_file = |verb| ["user", verb, "ops", "--password-file", file.to_str().unwrap()];
     let logs_in = |password: &str| node.call(&["AUTH", "ops", password.trim()]).is_ok();
-    expect(
-        &node,
-        &["user", "disable", "default", "--yes"],
-        1,
-        &["no other user is an administrator"],
-    );
+    expect(&node, &["user", "disable", "default", "--yes"], 1, &["no other user is an administrator"]);
     expect(&node, &[&with_file("add")[..], &["--role", "admin"]].concat(), 0, &[]);
     let old = fs::read_to_string(&file).unwrap();
     fs::remove_file(&file).unwrap();
@@ -256,11 +183,7 @@ fn with_protect_local_only_an_account_that_can_read_the_data_directory_needs_no_
     node.start();
     node.wait_ready();
     assert!(!changes(&node));
-    for request in [
-        &["CFG", "BACKUP"][..],
-        &["CFG", "LOST"],
-        &["CFG", "LOCAL", &"0".repeat(64)],
-    ] {
+    for request in [&["CFG", "BACKUP"][..], &["CFG", "LOST"], &["CFG", "LOCAL", &"0".repeat(64)]] {
         assert!(node.call(request).is_error(), "{request:?}");
     }
     assert_eq!(node.primary_of("orders"), redis.port);
@@ -268,49 +191,19 @@ fn with_protect_local_only_an_account_that_can_read_the_data_directory_needs_no_
 
     let mut stranger = Command::new(program());
     stranger.uid(NOBODY).gid(NOBODY).env_clear();
-    match stranger
-        .args(["user", "protect-local", "--off", "--node", &node.address().to_string()])
-        .output()
-    {
+    match stranger.args(["user", "protect-local", "--off", "--node", &node.address().to_string()]).output() {
         Ok(output) => {
             let (code, text) = shown(&output);
-            assert!(
-                code == 1 && text.contains("or root on a node's own host"),
-                "{code}: {text}"
-            );
+            assert!(code == 1 && text.contains("or root on a node's own host"), "{code}: {text}");
         }
         Err(error) => skip(&format!("cannot run the program as another user: {error}")),
     }
     let password = lab.folder().join("run.password");
-    expect(
-        &node,
-        &[
-            "user",
-            "add",
-            "pod",
-            "--role",
-            "run",
-            "--password-file",
-            password.to_str().unwrap(),
-        ],
-        0,
-        &[],
-    );
+    expect(&node, &["user", "add", "pod", "--role", "run", "--password-file", password.to_str().unwrap()], 0, &[]);
     let mut pod = node.client();
-    assert!(
-        pod.call(&["AUTH", "pod", std::fs::read_to_string(password).unwrap().trim()])
-            .is_ok()
-    );
-    assert_eq!(
-        pod.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "orders"])
-            .items()
-            .len(),
-        2
-    );
-    assert!(
-        pod.call(&["SENTINEL", "CONFIG", "SET", "protect-local", "no"])
-            .is_error()
-    );
+    assert!(pod.call(&["AUTH", "pod", std::fs::read_to_string(password).unwrap().trim()]).is_ok());
+    assert_eq!(pod.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "orders"]).items().len(), 2);
+    assert!(pod.call(&["SENTINEL", "CONFIG", "SET", "protect-local", "no"]).is_error());
     expect(&node, &["user", "protect-local", "--off"], 0, &["Turned off"]);
     assert!(changes(&node));
 }
@@ -338,24 +231,17 @@ fn bash_completes_the_names_of_groups_and_settings_and_expands_none() {
     let lab = Lab::bare();
     let node = Node::alone(&lab);
     for (name, port) in [("orders", "1"), ("o$(id)", "2"), ("users", "3")] {
-        assert!(
-            node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", port, "1"])
-                .is_ok()
-        );
+        assert!(node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", port, "1"]).is_ok());
     }
     let script = r#"cfgserver() { "$PROGRAM" "$@"; }; source <(cfgserver completions bash)
         COMP_WORDS=(cfgserver "$@") COMP_CWORD=$#; _cfgserver_with_names cfgserver "${!#}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
     let complete = |words: &[&str]| {
         let mut bash = Command::new("bash");
-        bash.env("PROGRAM", program())
-            .env("CFGSERVER_NODES", node.address().to_string());
+        bash.env("PROGRAM", program()).env("CFGSERVER_NODES", node.address().to_string());
         shown(&bash.args(["-c", script, "bash"]).args(words).output().unwrap()).1
     };
     assert_eq!(complete(&["failover", "o"]).trim(), r"o\$\(id\) orders");
-    assert_eq!(
-        complete(&["group", "set", "orders", "parallel"]).trim(),
-        "parallel-syncs="
-    );
+    assert_eq!(complete(&["group", "set", "orders", "parallel"]).trim(), "parallel-syncs=");
     assert_eq!(complete(&["group", "sh"]).trim(), "show");
 }
 
@@ -365,19 +251,11 @@ fn the_resync_of_an_append_only_instance_is_in_the_plan_of_its_drain() {
     let mut cluster = Cluster::start(&lab, 1);
     let mut group = Group::start(&lab, "alpha", 0);
     let source = format!("replicaof 127.0.0.1 {}", group.members[0].port);
-    let options = [
-        &source,
-        "appendonly yes",
-        "bind 127.0.0.1 127.0.0.2",
-        "replica-announce-ip 127.0.0.2",
-    ];
+    let options = [&source, "appendonly yes", "bind 127.0.0.1 127.0.0.2", "replica-announce-ip 127.0.0.2"];
     group.members.push(Redis::start(&lab, &options));
     cluster.monitor(&group, 30_000);
     let (code, text) = cluster.nodes[0].run(&["drain", "127.0.0.2", "--dry-run"]);
-    assert!(
-        code == 0 && text.contains("1 instance needs a full resync after the reboot"),
-        "{code}: {text}"
-    );
+    assert!(code == 0 && text.contains("1 instance needs a full resync after the reboot"), "{code}: {text}");
 }
 
 #[test]
@@ -387,14 +265,7 @@ fn the_owner_of_the_data_needs_no_password_before_or_after_importing_one() {
     let redis = Redis::start(&lab, &[]);
     expect(&node, &["user", "protect-local"], 0, &[]);
     let file = lab.folder().join("sentinel.conf");
-    fs::write(
-        &file,
-        format!(
-            "requirepass for-clients\nsentinel monitor orders 127.0.0.1 {} 1\n",
-            redis.port
-        ),
-    )
-    .unwrap();
+    fs::write(&file, format!("requirepass for-clients\nsentinel monitor orders 127.0.0.1 {} 1\n", redis.port)).unwrap();
     let import = ["import", file.to_str().unwrap(), "--apply"];
     expect(&node, &import, 0, &["Done."]);
     assert!(node.call(&["SENTINEL", "MASTERS"]).is_error());

@@ -22,9 +22,7 @@ const EMPTY_MODULE: &str = r#"int RedisModule_OnLoad(void **context) {
 fn fleet(lab: &Lab, name: &str, files: &[&str]) -> Group {
     let mut group = Group::start_with(lab, name, 0, &[files[0]]);
     let source = source_of(&group.members[0]);
-    group
-        .members
-        .extend(files[1..].iter().map(|lines| Redis::start(lab, &[&source, lines])));
+    group.members.extend(files[1..].iter().map(|lines| Redis::start(lab, &[&source, lines])));
     group
 }
 
@@ -34,10 +32,8 @@ fn source_of(redis: &Redis) -> String {
 
 fn with_module(lab: &Lab) -> Group {
     fs::write(lab.folder().join("empty.c"), EMPTY_MODULE).unwrap();
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o", "empty.so", "empty.c"])
-        .current_dir(lab.folder())
-        .status();
+    let built =
+        Command::new("cc").args(["-shared", "-fPIC", "-o", "empty.so", "empty.c"]).current_dir(lab.folder()).status();
     assert!(built.unwrap().success());
     let line = format!("loadmodule {}/empty.so", lab.folder().display());
     fleet(lab, "module", &[&line, &line])
@@ -56,25 +52,9 @@ fn fleets(lab: &Lab) -> Vec<Group> {
         fleet(lab, "idle", &["", ""]),
         fleet(lab, "no-config", &["rename-command CONFIG \"\""; 2]),
         fleet(lab, "users", &[&exporter("one"), &exporter("two")]),
-        fleet(
-            lab,
-            "priority-0",
-            &[
-                "",
-                "",
-                "replica-priority 0\nmaxclients 50\ndatabases 1\nmin-replicas-to-write 5",
-            ],
-        ),
-        fleet(
-            lab,
-            "large-backup",
-            &["maxmemory 50mb", "maxmemory 50mb", "maxmemory 1gb\nappendonly yes"],
-        ),
-        fleet(
-            lab,
-            "nat",
-            &["", "bind 127.0.0.1 127.0.0.2\nreplica-announce-ip 127.0.0.2"],
-        ),
+        fleet(lab, "priority-0", &["", "", "replica-priority 0\nmaxclients 50\ndatabases 1\nmin-replicas-to-write 5"]),
+        fleet(lab, "large-backup", &["maxmemory 50mb", "maxmemory 50mb", "maxmemory 1gb\nappendonly yes"]),
+        fleet(lab, "nat", &["", "bind 127.0.0.1 127.0.0.2\nreplica-announce-ip 127.0.0.2"]),
         with_module(lab),
     ];
     if std::net::TcpListener::bind("[::1]:0").is_ok() {
@@ -87,9 +67,7 @@ fn fleets(lab: &Lab) -> Vec<Group> {
     all.extend([cache, chain]);
     if let Some(newer) = release("8") {
         let mut mixed = fleet(lab, "mixed-releases", &["", ""]);
-        mixed
-            .members
-            .push(Redis::start_program(lab, &newer, &[&source_of(&mixed.members[0])]));
+        mixed.members.push(Redis::start_program(lab, &newer, &[&source_of(&mixed.members[0])]));
         all.push(mixed);
     }
     all

@@ -28,28 +28,17 @@ fn every_node_shows_who_changed_what() {
     done(&["CFG", "BY", "admin1@laptop", "REASON", "false alarms, INC-4711"]);
     done(&["SENTINEL", "SET", "orders", "quorum", "3"]);
 
-    let own = wait_for("both changes are there", SOON, || {
-        lines(node).filter(|lines| lines.len() == 2)
-    });
-    assert!(
-        own[0].ends_with("+ group orders: 127.0.0.1:1, quorum 2  (127.0.0.1)"),
-        "{own:?}"
-    );
+    let own = wait_for("both changes are there", SOON, || lines(node).filter(|lines| lines.len() == 2));
+    assert!(own[0].ends_with("+ group orders: 127.0.0.1:1, quorum 2  (127.0.0.1)"), "{own:?}");
     let set = "~ group orders: quorum 2 -> 3  (admin1@laptop, \"false alarms, INC-4711\")";
     assert!(own[1].ends_with(set), "{own:?}");
     for node in &cluster.nodes {
-        wait_until("every node has the same history", SOON, || {
-            lines(node).as_ref() == Some(&own)
-        });
+        wait_until("every node has the same history", SOON, || lines(node).as_ref() == Some(&own));
     }
 
     let address = format!("127.0.0.1:{}", node.port);
     let history = |words: &[&str]| {
-        let output = cfgserver()
-            .arg("history")
-            .args(words)
-            .args(["--node", &address])
-            .output();
+        let output = cfgserver().arg("history").args(words).args(["--node", &address]).output();
         shown(&output.unwrap())
     };
     assert_eq!(history(&["orders"]), (0, own.join("\n") + "\n"));

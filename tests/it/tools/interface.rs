@@ -71,17 +71,7 @@ const ACCEPTED: &[AcceptedChange] = &[
         new: Some("exit=64"),
     },
     // `check-config` printed "no" for nodes that would be protected. Copied into a file, that would open the node.
-    AcceptedChange {
-        release: "0.6.0",
-        items: &["node default: protected"],
-        old: "value=\"no\"",
-        new: None,
-    },
+    AcceptedChange { release: "0.6.0", items: &["node default: protected"], old: "value=\"no\"", new: None },
     // The template still gives 5000. It has to tell that default from a user's 5000, which also holds for a busy primary.
-    AcceptedChange {
-        release: "0.8.0",
-        items: &["values.redis.downAfterMilliseconds"],
-        old: "default=5000",
-        new: None,
-    },
+    AcceptedChange { release: "0.8.0", items: &["values.redis.downAfterMilliseconds"], old: "default=5000", new: None },
 ];

@@ -62,49 +62,20 @@ fn no_password_is_in_replies_events_logs_exports_or_errors() {
     }
     cluster.start_all();
     let group = Group::start(&world, "alpha", 1);
-    group
-        .members
-        .iter()
-        .for_each(|redis| redis.set_password("hush-instance"));
+    group.members.iter().for_each(|redis| redis.set_password("hush-instance"));
     let subscribers = cluster.subscribe();
     let mut output = Output::default();
     let port = group.members[0].port.to_string();
     let mut client = cluster.nodes[1].client();
     for words in [
         &["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "2"][..],
-        &[
-            "SENTINEL",
-            "SET",
-            "alpha",
-            "auth-pass",
-            "hush-wrong",
-            "other-auth-pass",
-            "hush-instance",
-        ],
+        &["SENTINEL", "SET", "alpha", "auth-pass", "hush-wrong", "other-auth-pass", "hush-instance"],
         &["SENTINEL", "SET", "alpha", "auth-pass", "hush-odd", "quorum"],
         &["SENTINEL", "SET", "alpha", "auth-pass", "hush-odd", "quorum", "none"],
         &["SENTINEL", "SET", "nobody", "auth-pass", "hush-nobody"],
         &["SENTINEL", "CONFIG", "SET", "sentinel-pass", "hush-sentinel"],
-        &[
-            "CFG",
-            "MONITOR",
-            "beta",
-            "127.0.0.1",
-            "11",
-            "1",
-            "auth-pass",
-            "hush-beta",
-        ],
-        &[
-            "ACL",
-            "SETUSER",
-            "ops",
-            "on",
-            ">hush-user",
-            "allkeys",
-            "allchannels",
-            "allcommands",
-        ],
+        &["CFG", "MONITOR", "beta", "127.0.0.1", "11", "1", "auth-pass", "hush-beta"],
+        &["ACL", "SETUSER", "ops", "on", ">hush-user", "allkeys", "allchannels", "allcommands"],
         &["ACL", "SETUSER", "ops", "<hush-unknown"],
         &["ACL", "SETUSER", "ops", ">hush-user", "+nonsense"],
         &["AUTH", "hush-default"],
@@ -128,32 +99,12 @@ fn no_password_is_in_replies_events_logs_exports_or_errors() {
     output.run(&[&import[..], &["--apply", "--skip-refused"]].concat());
     output.run(&["import", &conf, "--to", &place, "--to-password-file", &secret]);
     output.run(&["export", "--from", &place]);
-    output.run(&[
-        "export",
-        "--from",
-        &place,
-        "--from-user",
-        "ops",
-        "--from-password-file",
-        &password,
-    ]);
+    output.run(&["export", "--from", &place, "--from-user", "ops", "--from-password-file", &password]);
     let folder = cluster.nodes[0].folder().to_string_lossy().into_owned();
-    output.run(&[
-        "reset-password",
-        "--data-dir",
-        &folder,
-        "--user",
-        "ops",
-        "--password-file",
-        &password,
-    ]);
+    output.run(&["reset-password", "--data-dir", &folder, "--user", "ops", "--password-file", &password]);
     let hook = "[hook]\ncommand = [\"true\"]\ngroups = [\"alpha\"]\n";
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
-    let mut agent = Agent::new(
-        &world,
-        &ports,
-        &format!("user = \"ops\"\npassword-file = \"{password}\"\n{hook}"),
-    );
+    let mut agent = Agent::new(&world, &ports, &format!("user = \"ops\"\npassword-file = \"{password}\"\n{hook}"));
     agent.start();
     agent.wait_up_to_date();
     output.add("agent check", &String::from_utf8_lossy(&agent.run(&["check"]).stdout));

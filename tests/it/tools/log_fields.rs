@@ -7,29 +7,12 @@ use cfgserver_test_support::repository::rust_sources;
 use proc_macro2::{TokenStream, TokenTree};
 
 /// The keys that a line has anyway.
-const OF_LINES: &[&str] = &[
-    "timestamp",
-    "level",
-    "message",
-    "target",
-    "filename",
-    "line_number",
-    "span",
-    "spans",
-    "threadName",
-    "threadId",
-];
+const OF_LINES: &[&str] =
+    &["timestamp", "level", "message", "target", "filename", "line_number", "span", "spans", "threadName", "threadId"];
 /// The keys that a span has anyway, within the line.
 const OF_SPANS: &[&str] = &["name"];
 const EVENTS: &[&str] = &["trace", "debug", "info", "warn", "error", "event"];
-const SPANS: &[&str] = &[
-    "trace_span",
-    "debug_span",
-    "info_span",
-    "warn_span",
-    "error_span",
-    "span",
-];
+const SPANS: &[&str] = &["trace_span", "debug_span", "info_span", "warn_span", "error_span", "span"];
 
 /// Every field that is called like a key of its line, or that a statement has twice.
 fn wrong(source: &str) -> Vec<String> {
@@ -49,10 +32,7 @@ fn wrong_in(tokens: TokenStream) -> Vec<String> {
         if bang.as_char() != '!' || !is_span && !EVENTS.contains(&name.as_str()) {
             continue;
         }
-        let (taken, fields) = (
-            if is_span { OF_SPANS } else { OF_LINES },
-            fields(group.stream(), is_span),
-        );
+        let (taken, fields) = (if is_span { OF_SPANS } else { OF_LINES }, fields(group.stream(), is_span));
         for (index, field) in fields.iter().enumerate() {
             if taken.contains(&field.as_str()) || fields[..index].contains(field) {
                 found.push(format!("{name}!{group} has the field {field}"));
@@ -74,9 +54,7 @@ fn fields(arguments: TokenStream, is_span: bool) -> Vec<String> {
     });
     // `target:` and `parent:` are no fields.
     let is_name = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.');
-    names
-        .filter(|name| !name.is_empty() && name.chars().all(is_name))
-        .collect()
+    names.filter(|name| !name.is_empty() && name.chars().all(is_name)).collect()
 }
 
 #[test]

@@ -37,10 +37,7 @@ fn import_and_export_log_in_and_say_what_is_missing() {
     node.hide_local_key();
     let place = format!("127.0.0.1:{}", node.port);
     let conf = world.secret("sentinel.conf", "sentinel monitor beta 127.0.0.1 12 1\n");
-    let (right, wrong) = (
-        world.secret("right", "door-password"),
-        world.secret("wrong", "other-password"),
-    );
+    let (right, wrong) = (world.secret("right", "door-password"), world.secret("wrong", "other-password"));
     let run = |words: &[&str], environment: &[(&str, &str)]| {
         let mut command = cfgserver();
         command.args(words).envs(environment.iter().copied()).output().unwrap()
@@ -53,27 +50,16 @@ fn import_and_export_log_in_and_say_what_is_missing() {
     let import = ["import", &conf, "--to", &place, "--apply"];
     refused(run(&import, &[]), "the node requires a password: --node-password-file");
     let wrongly = [&import[..], &["--to-password-file", &wrong]].concat();
-    refused(
-        run(&wrongly, &[]),
-        "rejected user default or its password: --node-password-file",
-    );
+    refused(run(&wrongly, &[]), "rejected user default or its password: --node-password-file");
     let done = run(&[&import[..], &["--to-password-file", &right]].concat(), &[]);
     assert!(done.status.success(), "{}", text(&done.stderr));
     let again = run(&import, &[("CFGSERVER_IMPORT_TO_PASSWORD", "door-password")]);
-    assert!(
-        text(&again.stdout).contains("= beta: nothing to do"),
-        "{}",
-        text(&again.stderr)
-    );
+    assert!(text(&again.stdout).contains("= beta: nothing to do"), "{}", text(&again.stderr));
 
     let export = ["export", "--from", &place];
     refused(run(&export, &[]), "the node requires a password: --node-password-file");
     let done = run(&export, &[("CFGSERVER_NODES_PASSWORD_FILE", &right)]);
-    assert!(
-        text(&done.stdout).contains("sentinel monitor alpha"),
-        "{}",
-        text(&done.stderr)
-    );
+    assert!(text(&done.stdout).contains("sentinel monitor alpha"), "{}", text(&done.stderr));
     let nameless = run(&["export", "--from-user", "someone"], &[]);
     assert_eq!(nameless.status.code(), Some(64));
 }
@@ -94,10 +80,7 @@ fn the_agent_logs_in_and_reads_an_exchanged_password_from_its_file() {
     });
     agent.terminate();
     let file = world.secret("follower-password", "first-password");
-    agent.configure(
-        &[node.port],
-        &format!("user = \"follower\"\npassword-file = \"{file}\"\n{hook}"),
-    );
+    agent.configure(&[node.port], &format!("user = \"follower\"\npassword-file = \"{file}\"\n{hook}"));
     agent.start();
     agent.wait_up_to_date();
     set_user(&node, "follower", &[">second-password", "<first-password"]);
@@ -127,20 +110,14 @@ fn a_lost_password_is_replaced_on_all_nodes_with_access_to_one_data_directory() 
     let password = text(&made.stdout).trim_end().to_owned();
     assert_eq!(password.len(), 32, "{password}");
     for node in &cluster.nodes {
-        wait_until("the new password holds", SOON, || {
-            accepts(node.port, "default", &password)
-        });
+        wait_until("the new password holds", SOON, || accepts(node.port, "default", &password));
         assert!(!accepts(node.port, "default", "lost-password"));
         node.log_in_as("default", &password);
         assert!(!node.log_text().contains(&password));
     }
     let given = world.secret("rescue-password", "rescue-password");
     let rescued = reset(&cluster.nodes[2], &["--user", "rescue", "--password-file", &given]);
-    assert!(
-        rescued.status.success() && rescued.stdout.is_empty(),
-        "{}",
-        text(&rescued.stderr)
-    );
+    assert!(rescued.status.success() && rescued.stdout.is_empty(), "{}", text(&rescued.stderr));
     cluster.nodes[2].log_in_as("rescue", "rescue-password");
     monitor(&cluster.nodes[2], "alpha");
 
@@ -157,14 +134,8 @@ fn a_lost_password_is_replaced_on_all_nodes_with_access_to_one_data_directory() 
     wait_until("the last node knows that it is alone", SOON, || {
         text(&reset(last, &[]).stderr).contains("too few nodes are running")
     });
-    refused(
-        reset(&cluster.nodes[leader], &[]),
-        "no node is running with data directory",
-    );
-    let elsewhere = cfgserver()
-        .args(["reset-password", "--data-dir", "/"])
-        .output()
-        .unwrap();
+    refused(reset(&cluster.nodes[leader], &[]), "no node is running with data directory");
+    let elsewhere = cfgserver().args(["reset-password", "--data-dir", "/"]).output().unwrap();
     refused(elsewhere, "is not a cfgserver data directory");
 }
 
@@ -175,11 +146,7 @@ fn the_tools_speak_tls_with_nodes_that_accept_nothing_else() {
     let port = world.port();
     let config = world.secret("node.toml", &authority.options("node"));
     let words = ["--config", &config, "--tls-listen", &format!("127.0.0.1:{port}")].map(str::to_owned);
-    let options = NodeOptions {
-        id: 1,
-        port: world.port(),
-        words: words.into(),
-    };
+    let options = NodeOptions { id: 1, port: world.port(), words: words.into() };
     let mut node = Node::new(&world, options);
     node.start();
     node.wait_ready();
@@ -191,20 +158,9 @@ fn the_tools_speak_tls_with_nodes_that_accept_nothing_else() {
         let output = cfgserver().args(words).output().unwrap();
         (output.status.code(), text(&output.stdout) + &text(&output.stderr))
     };
-    let tls = [
-        "--tls",
-        "--tls-ca-cert-file",
-        &ca,
-        "--tls-cert-file",
-        &certificate,
-        "--tls-key-file",
-        &key,
-    ];
+    let tls = ["--tls", "--tls-ca-cert-file", &ca, "--tls-cert-file", &certificate, "--tls-key-file", &key];
     let (code, exported) = run(&[&["export", "--from", &place][..], &tls].concat());
-    assert!(
-        code == Some(0) && exported.contains("sentinel monitor alpha"),
-        "{exported}"
-    );
+    assert!(code == Some(0) && exported.contains("sentinel monitor alpha"), "{exported}");
     let conf = world.secret("sentinel.conf", "sentinel monitor beta 127.0.0.1 12 1\n");
     let import = [&["import", &conf, "--to", &place, "--apply"][..], &tls].concat();
     let (code, imported) = run(&import);

@@ -89,11 +89,7 @@ fn ask_all(world: &Lab, port: u16, mut check: impl FnMut(&str, i32, &str)) {
         "import --mode manage --apply",
     ] {
         let mut words: Vec<&str> = line.split(' ').collect();
-        let to = if words[0] == "import" {
-            ["--to", "--to-password-file"]
-        } else {
-            ["--node", "--node-password-file"]
-        };
+        let to = if words[0] == "import" { ["--to", "--to-password-file"] } else { ["--node", "--node-password-file"] };
         words.extend([to[0], &place, to[1], &password]);
         let output = cfgserver().args(&words).stdin(Stdio::null()).output().unwrap();
         let (code, text) = shown(&output);
@@ -110,10 +106,7 @@ fn a_server_that_is_no_node_is_sent_nothing() {
     let parrot = Parrot::start(&world, "ERR unknown command 'CFG', with args beginning with: ");
     ask_all(&world, parrot.port, |line, code, text| {
         assert_eq!(code, 1, "{line}: {text}");
-        assert!(
-            text.contains("not a cfgserver node: a Redis server is listening there"),
-            "{line}: {text}"
-        );
+        assert!(text.contains("not a cfgserver node: a Redis server is listening there"), "{line}: {text}");
         let heard = parrot.heard();
         assert!(
             !heard.is_empty() && heard.iter().all(|words| QUESTIONS.contains(&words.as_str())),
@@ -121,27 +114,17 @@ fn a_server_that_is_no_node_is_sent_nothing() {
         );
     });
     let password = world.folder().join("password");
-    let hook = format!(
-        "password-file = \"{}\"\n[hook]\ncommand = [\"true\"]\ngroups = [\"g\"]\n",
-        password.display()
-    );
+    let hook = format!("password-file = \"{}\"\n[hook]\ncommand = [\"true\"]\ngroups = [\"g\"]\n", password.display());
     let mut agent = Agent::new(&world, &[parrot.port], &hook);
     agent.start();
-    wait_until("the agent has met the server", SOON, || {
-        agent.logged(&["not a cfgserver node"]) > 0
-    });
+    wait_until("the agent has met the server", SOON, || agent.logged(&["not a cfgserver node"]) > 0);
     agent.kill();
     let mut keeper = keeper(&world, parrot.port, &password);
-    wait_until("the keeper has met the server", SOON, || {
-        parrot.heard.lock().unwrap().len() > 3
-    });
+    wait_until("the keeper has met the server", SOON, || parrot.heard.lock().unwrap().len() > 3);
     keeper.kill().unwrap();
     keeper.wait().unwrap();
     let heard = parrot.heard();
-    assert!(
-        heard.iter().all(|words| QUESTIONS.contains(&words.as_str())),
-        "{heard:?}"
-    );
+    assert!(heard.iter().all(|words| QUESTIONS.contains(&words.as_str())), "{heard:?}");
 }
 
 #[test]
@@ -149,18 +132,9 @@ fn an_address_with_a_login_is_refused_without_showing_it() {
     let place = format!("redis://joe:{PASSWORD}@127.0.0.1:1");
     for words in [["status", "--node", &place], ["import", "--to", &place]] {
         let (code, text) = shown(&cfgserver().args(words).output().unwrap());
-        assert!(
-            code == 64 && text.contains("***@127.0.0.1:1") && !text.contains("hush"),
-            "{text}"
-        );
+        assert!(code == 64 && text.contains("***@127.0.0.1:1") && !text.contains("hush"), "{text}");
     }
-    let (code, text) = shown(
-        &cfgserver()
-            .arg("status")
-            .env("CFGSERVER_NODES", &place)
-            .output()
-            .unwrap(),
-    );
+    let (code, text) = shown(&cfgserver().arg("status").env("CFGSERVER_NODES", &place).output().unwrap());
     assert!(code != 0 && !text.contains("hush"), "{text}");
 }
 
@@ -168,10 +142,7 @@ fn keeper(world: &Lab, port: u16, password: &Path) -> std::process::Child {
     let (listen, node) = (format!("127.0.0.1:{}", world.port()), format!("127.0.0.1:{port}"));
     let mut command = cfgserver();
     command.args(["keeper", "--listen", &listen, "--node", &node, "--dir"]);
-    command
-        .arg(world.folder().join("keeper"))
-        .arg("--node-password-file")
-        .arg(password);
+    command.arg(world.folder().join("keeper")).arg("--node-password-file").arg(password);
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }
 

@@ -30,17 +30,7 @@ fn must(node: &Node, arguments: &[&str]) -> String {
 }
 
 fn add(node: &Node, primary: &Redis) -> String {
-    must(
-        node,
-        &[
-            "group",
-            "add",
-            "orders",
-            &primary.address().to_string(),
-            "--set",
-            "down-after-milliseconds=2000",
-        ],
-    )
+    must(node, &["group", "add", "orders", &primary.address().to_string(), "--set", "down-after-milliseconds=2000"])
 }
 
 fn replica_of(lab: &Lab, primary: &Redis, line: &str) -> Redis {
@@ -60,10 +50,7 @@ fn a_sync_tool_is_said_to_be_online_on_one_screen_and_can_be_declared_intended()
     add(&node, &group.members[0]);
     let text = wait_for(&node, &["status", "orders"], 2, "its primary lists it as online");
     let rows: usize = text.lines().map(|line| line.len().div_ceil(80).max(1)).sum();
-    assert!(
-        rows <= 24 && text.contains("cfgserver replica remove") && !text.contains("votes:"),
-        "{text}"
-    );
+    assert!(rows <= 24 && text.contains("cfgserver replica remove") && !text.contains("votes:"), "{text}");
     wait_for(&node, &["status", "orders", "--full"], 2, "votes:");
     must(&node, &["replica", "remove", "orders", &format!("127.0.0.1:{closed}")]);
     wait_for(&node, &["status"], 0, "OK");
@@ -102,11 +89,7 @@ fn group_add_names_a_missing_user_from_what_it_has_just_read() {
     let group = Group::start(&lab, "orders", 1);
     add(&node, &group.members[0]);
     wait_for(&node, &["status"], 0, "OK");
-    assert!(
-        group.members[0]
-            .call(&["ACL", "SETUSER", "shop", "on", ">secret", "~*", "+@all"])
-            .is_ok()
-    );
+    assert!(group.members[0].call(&["ACL", "SETUSER", "shop", "on", ">secret", "~*", "+@all"]).is_ok());
     assert!(add(&node, &group.members[0]).contains("after a failover: shop"));
 }
 
@@ -115,11 +98,7 @@ fn dry_runs_know_that_the_primary_may_not_hand_over() {
     let Some(lab) = Lab::open() else { return };
     let node = Node::alone(&lab);
     let [primary, _replica] = pair(&lab, EAST, WEST);
-    assert!(
-        primary
-            .call(&["ACL", "SETUSER", "default", "-failover", "-client|pause"])
-            .is_ok()
-    );
+    assert!(primary.call(&["ACL", "SETUSER", "default", "-failover", "-client|pause"]).is_ok());
     must(&node, &["group", "add", "orders", &format!("{EAST}:{}", primary.port)]);
     wait_for(&node, &["switchover", "orders", "--dry-run"], 1, "+client|pause");
     wait_for(&node, &["drain", EAST, "--dry-run"], 1, "+client|pause");
@@ -131,10 +110,7 @@ fn an_orderly_reboot_of_the_primary_leaves_no_report() {
     let mut cluster = Cluster::start(&lab, 1);
     let mut group = Group::start_with(&lab, "orders", 1, &["save 3600 1", "appendonly no"]);
     cluster.monitor(&group, 30_000);
-    must(
-        &cluster.nodes[0],
-        &["group", "set", "orders", "refused-after-milliseconds=1000"],
-    );
+    must(&cluster.nodes[0], &["group", "set", "orders", "refused-after-milliseconds=1000"]);
     assert!(group.members[0].call(&["SET", "key", "value"]).is_ok());
     _ = group.members[0].try_call(&["SHUTDOWN"]);
     let next = group.members[1].port;

@@ -10,21 +10,13 @@ fn run(lab: &Lab, node: &Node, command: &[&str], text: &str) -> (i32, String) {
     let file = lab.folder().join("fleet.toml");
     fs::write(&file, text).unwrap();
     let address = format!("127.0.0.1:{}", node.port);
-    let output = cfgserver()
-        .args(command)
-        .arg(&file)
-        .env("CFGSERVER_NODES", address)
-        .output();
+    let output = cfgserver().args(command).arg(&file).env("CFGSERVER_NODES", address).output();
     shown(&output.unwrap())
 }
 
 fn config(node: &Node, words: &[&str]) -> (i32, String) {
     let address = format!("127.0.0.1:{}", node.port);
-    let output = cfgserver()
-        .arg("config")
-        .args(words)
-        .args(["--node", &address])
-        .output();
+    let output = cfgserver().arg("config").args(words).args(["--node", &address]).output();
     shown(&output.unwrap())
 }
 
@@ -36,9 +28,7 @@ fn setting(redis: &Redis, name: &str) -> String {
 fn changes(redis: &Redis) -> usize {
     let stats = redis.call(&["INFO", "commandstats"]);
     let stats = stats.text().to_owned();
-    let line = stats
-        .lines()
-        .find_map(|line| line.strip_prefix("cmdstat_config|set:calls="));
+    let line = stats.lines().find_map(|line| line.strip_prefix("cmdstat_config|set:calls="));
     line.map_or(0, |line| line.split(',').next().unwrap().parse().unwrap())
 }
 
@@ -85,10 +75,7 @@ fn a_roll_out_stops_at_an_instance_that_refuses() {
     let rule = ["ACL", "SETUSER", "default", "-config|set"];
     assert!(refusing.call(&rule).is_ok());
     let (code, applied) = run(&lab, &cluster.nodes[0], &["apply", "--yes"], WANTED);
-    assert!(
-        code == 2 && applied.contains("stopped group=one") && applied.contains("NOPERM"),
-        "{applied}"
-    );
+    assert!(code == 2 && applied.contains("stopped group=one") && applied.contains("NOPERM"), "{applied}");
     assert_eq!(setting(&groups[1].members[0], "timeout"), "0");
     // The cause is corrected.
     assert!(refusing.call(&["ACL", "SETUSER", "default", "+@all"]).is_ok());
@@ -125,15 +112,9 @@ fn a_value_that_is_taken_back_on_a_primary_does_not_stay_on_its_replica() {
     cluster.monitor(&group, 3_000);
     let file = "[defaults.redis]\nmin-replicas-to-write = 2\n";
     let (code, applied) = run(&lab, &cluster.nodes[0], &["apply", "--yes"], file);
-    assert!(
-        code == 2 && applied.contains("previous values were restored"),
-        "{applied}"
-    );
+    assert!(code == 2 && applied.contains("previous values were restored"), "{applied}");
     for redis in &group.members {
-        assert_eq!(
-            (setting(redis, "min-replicas-to-write"), changes(redis)),
-            ("0".to_owned(), 2)
-        );
+        assert_eq!((setting(redis, "min-replicas-to-write"), changes(redis)), ("0".to_owned(), 2));
         let saved = fs::read_to_string(redis.folder().join("redis.conf")).unwrap();
         assert!(!saved.contains("min-replicas-to-write 2"), "{saved}");
     }
@@ -176,11 +157,7 @@ fn spellings(kind: RedisValueKind) -> Vec<String> {
         RedisValueKind::SizeOrShare => &["64mb", "5 %", "0"],
         RedisValueKind::Choice(words) => return words.iter().map(|word| word.to_uppercase()).collect(),
         RedisValueKind::SavePoints => &["300 100  3600 1", "60 0 60 0", "", "\"\""],
-        RedisValueKind::BufferLimits => &[
-            "replica 1gb 256mb 60",
-            "Normal 0 0 0 pubsub 32mb 8mb 60",
-            "slave 1G 1G 05",
-        ],
+        RedisValueKind::BufferLimits => &["replica 1gb 256mb 60", "Normal 0 0 0 pubsub 32mb 8mb 60", "slave 1G 1G 05"],
         RedisValueKind::KeyspaceEvents => &["KEA", "KEAn", "AKEm", "Kg$lshzxetd", "Ex", "g$lshzxeK", "nK", ""],
     };
     texts.iter().map(|text| (*text).to_owned()).collect()
@@ -198,10 +175,7 @@ fn an_instance_that_cannot_save_its_settings_is_named_and_loses_them() {
     let (folder, away) = (redis.folder().to_owned(), lab.folder().join("away"));
     fs::rename(&folder, &away).unwrap();
     let (code, applied) = run(&lab, node, &["apply", "--yes"], WANTED);
-    assert!(
-        code == 0 && applied.contains("CONFIG REWRITE failed there"),
-        "{applied}"
-    );
+    assert!(code == 0 && applied.contains("CONFIG REWRITE failed there"), "{applied}");
     assert_eq!(setting(redis, "timeout"), "77");
     fs::rename(&away, &folder).unwrap();
     redis.kill();

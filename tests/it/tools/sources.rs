@@ -23,10 +23,7 @@ fn the_services_of_a_node_meet_through_board_and_events_only() {
     for (path, source) in rust_sources("src/node/src") {
         let own = path.split(['/', '.']).next().unwrap();
         let source = source.parse::<TokenStream>().unwrap().to_string().replace(" :: ", "::");
-        for other in SERVICES
-            .iter()
-            .filter(|other| SERVICES.contains(&own) && **other != own)
-        {
+        for other in SERVICES.iter().filter(|other| SERVICES.contains(&own) && **other != own) {
             // From `server/a/b.rs`, three times `super` is the root of the crate.
             let roots = ["crate::".to_owned(), "super::".repeat(path.split('/').count())];
             let imports = |root: &String| source.contains(&format!("{root}{other}"));
@@ -60,10 +57,7 @@ fn raft_and_the_clients_do_not_depend_on_the_planners() {
     assert!(beneath("cli").contains("failover"), "dependencies are not followed");
     for top in ["raft", "redis", "client", "agent", "keeper", "supervisor"] {
         let found = beneath(top);
-        assert!(
-            !found.contains("failover") && !found.contains("leader"),
-            "{top}: {found:?}"
-        );
+        assert!(!found.contains("failover") && !found.contains("leader"), "{top}: {found:?}");
     }
     assert!(!beneath("ctl").contains("raft"), "ctl needs RocksDB");
 }

@@ -20,19 +20,13 @@ pub(crate) fn pair(lab: &Lab, primary: &str, replica: &str) -> [Redis; 2] {
     let first = start(lab, primary, &[]);
     let second = start(lab, replica, &[&format!("replicaof {primary} {}", first.port)]);
     first.call(&["SET", "k", "v"]);
-    wait_until("the replica has its copy", SOON, || {
-        second.call(&["GET", "k"]).text() == "v"
-    });
+    wait_until("the replica has its copy", SOON, || second.call(&["GET", "k"]).text() == "v");
     [first, second]
 }
 
 /// Runs `status`; the exit code, and what it printed.
 fn status(nodes: &str, words: &[&str]) -> (i32, String) {
-    let output = cfgserver()
-        .arg("status")
-        .args(words)
-        .env("CFGSERVER_NODES", nodes)
-        .output();
+    let output = cfgserver().arg("status").args(words).env("CFGSERVER_NODES", nodes).output();
     shown(&output.unwrap())
 }
 
@@ -48,50 +42,24 @@ fn disabled_maintenance_allows_dry_runs_and_is_reported_once_work_waits() {
     let Some(lab) = Lab::open() else { return };
     let node = Node::alone(&lab);
     let address = format!("127.0.0.1:{}", node.port);
-    let run = |words: &[&str]| {
-        shown(
-            &cfgserver()
-                .args(words)
-                .env("CFGSERVER_NODES", &address)
-                .output()
-                .unwrap(),
-        )
-    };
+    let run = |words: &[&str]| shown(&cfgserver().args(words).env("CFGSERVER_NODES", &address).output().unwrap());
     let [primary, _replica] = pair(&lab, EAST, WEST);
-    assert!(
-        node.call(&["SENTINEL", "MONITOR", "g", EAST, &primary.port.to_string(), "1"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "MONITOR", "g", EAST, &primary.port.to_string(), "1"]).is_ok());
     let plan = wait_for("the drain is possible", FAILOVER, || {
         let (code, text) = run(&["drain", EAST, "--dry-run", "--full-copies"]);
         (code == 0).then_some(text)
     });
-    assert!(
-        plan.contains("1 primary to move") && plan.contains("maintenance is disabled"),
-        "{plan}"
-    );
+    assert!(plan.contains("1 primary to move") && plan.contains("maintenance is disabled"), "{plan}");
     let (code, text) = run(&["drain", EAST, "--for", "1h", "--reason", "test", "--full-copies"]);
-    assert!(
-        code == 1 && text.contains("cannot be drained: maintenance is disabled"),
-        "{text}"
-    );
+    assert!(code == 1 && text.contains("cannot be drained: maintenance is disabled"), "{text}");
 
     let new = start(&lab, WEST, &[]);
-    assert!(
-        node.call(&["CFG", "REPLICA", "ADD", "g", &format!("{WEST}:{}", new.port)])
-            .is_ok()
-    );
+    assert!(node.call(&["CFG", "REPLICA", "ADD", "g", &format!("{WEST}:{}", new.port)]).is_ok());
     let (code, text) = run(&["status"]);
-    assert!(
-        code == 2 && text.contains("changes are waiting: maintenance is disabled"),
-        "{text}"
-    );
+    assert!(code == 2 && text.contains("changes are waiting: maintenance is disabled"), "{text}");
     assert!(node.call(&["CFG", "CHANGES", "PAUSE"]).is_ok());
     let (code, text) = run(&["status"]);
-    assert!(
-        code == 0 && text.contains("changes are waiting: maintenance is paused"),
-        "{text}"
-    );
+    assert!(code == 0 && text.contains("changes are waiting: maintenance is paused"), "{text}");
     let (code, text) = run(&["maintenance", "stop"]);
     assert!(code == 1 && text.contains("expected pause, resume, cancel"), "{text}");
 }
@@ -148,10 +116,7 @@ fn a_good_night_and_a_bad_one() {
         let is_over = text.contains("its primary failed over in") && text.contains("2 groups have no healthy replica");
         (code == 2 && is_over).then_some(text)
     });
-    assert!(
-        bad.contains("DEGRADED: 1 host is down, 2 groups have no healthy replica"),
-        "{bad}"
-    );
+    assert!(bad.contains("DEGRADED: 1 host is down, 2 groups have no healthy replica"), "{bad}");
     assert!(bad.contains(&format!("!  host {EAST}")), "{bad}");
     assert!(bad.contains("sigma-server2: failover off until "), "{bad}");
     assert_eq!(row(&bad, "sigma"), ["sigma", "2", "0", "2", "0"]);
@@ -163,10 +128,7 @@ fn a_good_night_and_a_bad_one() {
 
     let (code, json) = status(&address, &["--json"]);
     let fleet: FleetStatus = serde_json::from_str(&json).unwrap();
-    assert_eq!(
-        (code, fleet.health, fleet.problems[0].kind.as_str()),
-        (2, Health::Degraded, "host-down")
-    );
+    assert_eq!((code, fleet.health, fleet.problems[0].kind.as_str()), (2, Health::Degraded, "host-down"));
     one_group(&address, &kept);
     let (code, unknown) = status(&address, &["sigma-server3"]);
     assert!(
@@ -188,11 +150,7 @@ fn other_names(address: &str, instance: &Redis) {
     assert!(row(&zone, WEST).contains(&"west") && !zone.contains(EAST), "{zone}");
     let host = of(WEST);
     let at = format!("{WEST}:{}", instance.port);
-    assert_eq!(
-        row(&host, &at)[..3],
-        [at.as_str(), "sigma-server1", "primary"],
-        "{host}"
-    );
+    assert_eq!(row(&host, &at)[..3], [at.as_str(), "sigma-server1", "primary"], "{host}");
     wait_until("the primary refuses writes for lack of its replica", SOON, || {
         of(&at).starts_with("sigma-server1 REFUSES WRITES: NOREPLICAS")
     });
@@ -203,14 +161,8 @@ fn other_names(address: &str, instance: &Redis) {
 /// All about the group whose primary was replaced.
 fn one_group(address: &str, primary: &Redis) {
     let (code, text) = status(address, &["sigma-server1", "--full"]);
-    assert!(
-        code == 2 && text.starts_with("sigma-server1 NO REPLICA: "),
-        "{code} {text}"
-    );
-    assert!(
-        text.contains("server1 of pool sigma") && text.contains("last switch "),
-        "{text}"
-    );
+    assert!(code == 2 && text.starts_with("sigma-server1 NO REPLICA: "), "{code} {text}");
+    assert!(text.contains("server1 of pool sigma") && text.contains("last switch "), "{text}");
     assert!(text.contains("min-replicas-to-write is not set"), "{text}");
     primary.call(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     wait_until("the setting is seen in INFO", SOON, || {
@@ -224,11 +176,7 @@ fn one_group(address: &str, primary: &Redis) {
 fn further_nodes_are_asked_and_a_cluster_without_leader_says_so() {
     let lab = Lab::bare();
     let mut cluster = Cluster::start(&lab, 3);
-    let addresses: Vec<String> = cluster
-        .nodes
-        .iter()
-        .map(|node| format!("127.0.0.1:{}", node.port))
-        .collect();
+    let addresses: Vec<String> = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
     let nodes = addresses.join(",");
     wait_until("all is well", SOON, || status(&nodes, &[]).0 == 0);
     cluster.nodes[0].kill();
@@ -236,14 +184,8 @@ fn further_nodes_are_asked_and_a_cluster_without_leader_says_so() {
         let (code, text) = status(&nodes, &[]);
         (code == 2 && text.contains("DEGRADED: 1 node is down")).then_some(text)
     });
-    assert!(
-        text.contains("the cluster cannot tolerate another node failure"),
-        "{text}"
-    );
-    assert!(
-        text.contains(&format!("cfgserver: the node at {}: ", addresses[0])),
-        "{text}"
-    );
+    assert!(text.contains("the cluster cannot tolerate another node failure"), "{text}");
+    assert!(text.contains(&format!("cfgserver: the node at {}: ", addresses[0])), "{text}");
 
     cluster.nodes[1].kill();
     let text = wait_for("the leader is missed", SOON, || {

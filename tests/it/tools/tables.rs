@@ -14,17 +14,11 @@ fn read(path: &str) -> String {
 #[test]
 fn every_setting_has_a_row_in_the_manual() {
     let manual = read("docs/reference/configuration.md");
-    let first_cells: Vec<&str> = manual
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split(" | ").next())
-        .collect();
+    let first_cells: Vec<&str> =
+        manual.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next()).collect();
     for row in TABLE {
         let named = |cell: &&str| cell.split([' ', '`', ',']).any(|word| word == row.name);
-        assert!(
-            first_cells.iter().any(named),
-            "docs/reference/configuration.md has no row for {}",
-            row.name
-        );
+        assert!(first_cells.iter().any(named), "docs/reference/configuration.md has no row for {}", row.name);
     }
 }
 
@@ -52,15 +46,9 @@ fn every_setting_that_decides_something_is_changed_in_the_simulator() {
 fn every_command_of_our_own_is_in_the_manual() {
     let manual = read("docs/reference/cfg-commands.md");
     let own = table().iter().filter(|row| row.group == "cfgserver");
-    for row in own
-        .flat_map(|row| row.subcommands)
-        .filter(|row| row.short_name() != "help")
-    {
+    for row in own.flat_map(|row| row.subcommands).filter(|row| row.short_name() != "help") {
         let words = row.name.replace('|', " ").to_uppercase();
-        assert!(
-            manual.contains(&format!("`{words}")),
-            "docs/reference/cfg-commands.md does not name {words}"
-        );
+        assert!(manual.contains(&format!("`{words}")), "docs/reference/cfg-commands.md does not name {words}");
     }
 }
 
@@ -68,13 +56,10 @@ fn every_command_of_our_own_is_in_the_manual() {
 #[test]
 fn every_security_guarantee_has_a_test() {
     let manual = read("docs/internals/testing.md");
-    let promises = manual
-        .split("\n## ")
-        .find(|section| section.starts_with("Security guarantees"));
+    let promises = manual.split("\n## ").find(|section| section.starts_with("Security guarantees"));
     let rows = promises.unwrap().lines().filter(|line| line.starts_with("| ")).skip(1);
-    let tests: Vec<&str> = rows
-        .flat_map(|row| row.rsplit(" | ").next().unwrap().split('`').skip(1).step_by(2))
-        .collect();
+    let tests: Vec<&str> =
+        rows.flat_map(|row| row.rsplit(" | ").next().unwrap().split('`').skip(1).step_by(2)).collect();
     assert!(tests.len() > 10, "{tests:?}");
     let files = ["src", "tests"].into_iter().flat_map(rust_sources);
     let sources: String = files.map(|(_, text)| text).collect();
@@ -95,10 +80,7 @@ fn the_map_of_the_code_has_every_crate() {
     let names: Vec<String> = crates.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert!(names.len() > 5, "{names:?}");
     for name in names {
-        assert!(
-            map.contains(&format!("\n| `{name}` |")),
-            "docs/internals/architecture.md lacks {name}"
-        );
+        assert!(map.contains(&format!("\n| `{name}` |")), "docs/internals/architecture.md lacks {name}");
     }
 }
 
@@ -115,10 +97,7 @@ fn headings(page: &str) -> Vec<String> {
 /// The README, the changelog and all pages of the manual.
 fn pages() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut pages, mut folders) = (
-        vec![root.join("README.md"), root.join("CHANGELOG.md")],
-        vec![root.join("docs")],
-    );
+    let (mut pages, mut folders) = (vec![root.join("README.md"), root.join("CHANGELOG.md")], vec![root.join("docs")]);
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
@@ -133,10 +112,7 @@ fn pages() -> Vec<PathBuf> {
 
 #[test]
 fn the_index_of_the_manual_has_every_page() {
-    let (docs, index) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"),
-        read("docs/README.md"),
-    );
+    let (docs, index) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"), read("docs/README.md"));
     for page in pages() {
         if let Ok(name) = page.strip_prefix(&docs)
             && name != Path::new("README.md")
@@ -192,11 +168,7 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for target in targets.filter(|target| !target.starts_with("http")) {
             let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-            let file = if file.is_empty() {
-                page.clone()
-            } else {
-                page.parent().unwrap().join(file)
-            };
+            let file = if file.is_empty() { page.clone() } else { page.parent().unwrap().join(file) };
             let there = fs::read(&file).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
             let there = there.unwrap_or_else(|fault| panic!("{}: {target}: {fault}", page.display()));
             let is_found = heading.is_empty() || headings(&there).iter().any(|known| known == heading);

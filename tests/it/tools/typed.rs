@@ -28,17 +28,7 @@ fn commands(text: &str) -> Vec<&str> {
     // Sentences name the program as well.
     let is_command = |found: &&str| {
         let verb = found.split(' ').nth(1).unwrap_or_default();
-        [
-            "status",
-            "maintenance",
-            "import",
-            "balance",
-            "region",
-            "undrain",
-            "apply",
-            "plan",
-        ]
-        .contains(&verb)
+        ["status", "maintenance", "import", "balance", "region", "undrain", "apply", "plan"].contains(&verb)
     };
     found.filter(is_command).collect()
 }
@@ -50,14 +40,8 @@ fn a_printed_command_asks_the_nodes_that_were_named() {
     let place = format!("127.0.0.1:{}", node.port);
     for name in ["alpha", "beta", "gamma"] {
         let port = lab.port().to_string();
-        assert!(
-            node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &port, "1"])
-                .is_ok()
-        );
-        assert!(
-            node.call(&["SENTINEL", "SET", name, "down-after-milliseconds", "500"])
-                .is_ok()
-        );
+        assert!(node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &port, "1"]).is_ok());
+        assert!(node.call(&["SENTINEL", "SET", name, "down-after-milliseconds", "500"]).is_ok());
     }
     assert!(node.call(&["SENTINEL", "SET", "alpha", "mode", "observe"]).is_ok());
     assert!(node.call(&["CFG", "CHANGES", "PAUSE"]).is_ok());
@@ -82,18 +66,11 @@ fn a_printed_command_asks_the_nodes_that_were_named() {
     }
     assert!(seen > 3, "{seen}");
 
-    let of = |verb: &str| {
-        commands(&status)
-            .into_iter()
-            .find(|command| command.contains(verb))
-            .unwrap()
-    };
+    let of = |verb: &str| commands(&status).into_iter().find(|command| command.contains(verb)).unwrap();
     assert!(status.contains("observe mode"), "{status}");
     let (code, text) = paste(of("import"));
     assert_eq!(code, 0, "{text}");
-    wait_until("observe mode has ended", SOON, || {
-        !run(&["status", "--node", &place]).1.contains("observe mode")
-    });
+    wait_until("observe mode has ended", SOON, || !run(&["status", "--node", &place]).1.contains("observe mode"));
     let (code, text) = paste(of("resume"));
     assert_eq!(code, 0, "{text}");
 }
@@ -123,12 +100,9 @@ fn an_offered_apply_works_whatever_the_file_is_called() {
         std::fs::write(folder.path().join(name), file).unwrap();
         let offered = wait_for("a plan", SOON, || {
             let mut plan = cfgserver();
-            plan.current_dir(&folder)
-                .args(["plan", "--node", &place, "--"])
-                .arg(name);
+            plan.current_dir(&folder).args(["plan", "--node", &place, "--"]).arg(name);
             let (_, text) = shown(&plan.output().unwrap());
-            text.lines()
-                .find_map(|line| Some(line[line.find("cfgserver apply")?..].to_owned()))
+            text.lines().find_map(|line| Some(line[line.find("cfgserver apply")?..].to_owned()))
         });
         let (code, text) = paste(&format!("cd {} && {offered} --yes", shell::path(&folder)));
         assert_eq!(code, 0, "{offered}: {text}");

@@ -80,11 +80,7 @@ pub const QUORUM: &str = "quorum";
 
 impl Shape {
     pub fn of(group: &cfgserver_model::Group) -> Self {
-        Self {
-            primary: group.primary.to_string(),
-            epoch: group.epoch,
-            open: group.failover.is_some(),
-        }
+        Self { primary: group.primary.to_string(), epoch: group.epoch, open: group.failover.is_some() }
     }
 }
 
@@ -110,10 +106,7 @@ impl Group {
         Self {
             monitored: (primary.to_owned(), quorum),
             primary: primary.to_owned(),
-            settings: settings(&GroupConfig {
-                quorum,
-                ..GroupConfig::default()
-            }),
+            settings: settings(&GroupConfig { quorum, ..GroupConfig::default() }),
             epoch: 0,
             open: false,
             gone: false,
@@ -124,11 +117,7 @@ impl Group {
     /// The removed group when it is back.
     fn back(&self) -> Self {
         let quorum = self.settings.get(QUORUM).and_then(|quorum| quorum.parse().ok());
-        Self {
-            settings: self.settings.clone(),
-            replaces: true,
-            ..Self::new(&self.primary, quorum.unwrap_or_default())
-        }
+        Self { settings: self.settings.clone(), replaces: true, ..Self::new(&self.primary, quorum.unwrap_or_default()) }
     }
 
     /// As it is before the history begins.
@@ -146,20 +135,13 @@ impl Group {
     }
 
     fn shape(&self) -> Shape {
-        Shape {
-            primary: self.primary.clone(),
-            epoch: self.epoch,
-            open: self.open,
-        }
+        Shape { primary: self.primary.clone(), epoch: self.epoch, open: self.open }
     }
 
     fn is(&self, primary: &str, quorum: u32) -> bool {
         let given = (primary, quorum.to_string());
         let monitored = (self.monitored.0.as_str(), self.monitored.1.to_string());
-        let current = (
-            self.primary.as_str(),
-            self.settings.get(QUORUM).cloned().unwrap_or_default(),
-        );
+        let current = (self.primary.as_str(), self.settings.get(QUORUM).cloned().unwrap_or_default());
         given == monitored || given == current
     }
 
@@ -192,10 +174,7 @@ impl Specification for GroupSpec {
         let exists = there.is_some();
         match (call, answer) {
             (Call::Monitor { primary, quorum }, None | Some(Answer::Done)) => match there {
-                None => vec![Some(Group {
-                    replaces: state.is_some(),
-                    ..Group::new(primary, *quorum)
-                })],
+                None => vec![Some(Group { replaces: state.is_some(), ..Group::new(primary, *quorum) })],
                 Some(group) => unchanged(group.is(primary, *quorum)),
             },
             (Call::Monitor { primary, quorum }, Some(Answer::Duplicate)) => {
@@ -204,16 +183,12 @@ impl Specification for GroupSpec {
             (Call::Monitor { .. }, Some(Answer::Taken)) => unchanged(!exists),
             (Call::Remove, None | Some(Answer::Done)) => {
                 let mut after = changed(there, &|group| group.gone = true);
-                after.extend(unchanged(
-                    state.as_ref().is_some_and(|group| group.gone || group.replaces),
-                ));
+                after.extend(unchanged(state.as_ref().is_some_and(|group| group.gone || group.replaces)));
                 after
             }
             (Call::Set(settings), None | Some(Answer::Done)) => {
                 let back = state.as_ref().filter(|group| group.gone).map(Group::back);
-                changed(there.or(back.as_ref()), &|group| {
-                    group.settings.extend(settings.clone())
-                })
+                changed(there.or(back.as_ref()), &|group| group.settings.extend(settings.clone()))
             }
             (Call::Failover, None | Some(Answer::Done)) => changed(there.filter(|group| !group.open), &|group| {
                 group.epoch += 1;

@@ -50,10 +50,7 @@ impl Histories {
             place,
             is_applied: true,
         });
-        Ticket {
-            name: name.to_owned(),
-            index: history.operations.len() - 1,
-        }
+        Ticket { name: name.to_owned(), index: history.operations.len() - 1 }
     }
 
     /// It was answered. An operation that is never ended is one whose outcome is unknown.
@@ -122,10 +119,8 @@ impl Histories {
 
     /// What a name is at the end, when everything that was answered is applied everywhere.
     pub fn ends_as(&mut self, name: &str, group: Option<&cfgserver_model::Group>, now: u64) {
-        let seen = group.map(|group| Seen {
-            primary: Some(group.primary.to_string()),
-            settings: settings(&group.config),
-        });
+        let seen =
+            group.map(|group| Seen { primary: Some(group.primary.to_string()), settings: settings(&group.config) });
         self.settled(name, Call::Read, Answer::Seen(seen), (now, now));
     }
 

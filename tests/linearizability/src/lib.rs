@@ -121,14 +121,9 @@ impl<'a, S: Specification> Search<'a, S> {
     fn new(history: &'a [Operation<S::Call, S::Answer>]) -> Self {
         let before = |other: &Operation<S::Call, S::Answer>| {
             let each = history.iter().enumerate();
-            each.filter(|(_, one)| one.precedes(other))
-                .map(|(index, _)| index)
-                .collect()
+            each.filter(|(_, one)| one.precedes(other)).map(|(index, _)| index).collect()
         };
-        Self {
-            history,
-            before: history.iter().map(before).collect(),
-        }
+        Self { history, before: history.iter().map(before).collect() }
     }
 
     fn run(&self, start: &S::State) -> Result<Vec<usize>, Violation> {
@@ -175,9 +170,7 @@ impl<'a, S: Specification> Search<'a, S> {
             }
             let after = S::step(&state, &operation.call, operation.answer.as_ref());
             let only_looks = |answer| S::only_looks(&operation.call, answer);
-            let after = after
-                .into_iter()
-                .filter(|after| operation.answer.is_some() || *after != state);
+            let after = after.into_iter().filter(|after| operation.answer.is_some() || *after != state);
             let after: Vec<_> = after.map(|after| (index, after)).collect();
             if !after.is_empty() && operation.answer.as_ref().is_some_and(only_looks) {
                 // To have it now is never worse than later.
@@ -212,14 +205,7 @@ impl<'a, S: Specification> Search<'a, S> {
 
     fn line(&self, index: usize) -> String {
         let operation = &self.history[index];
-        let Operation {
-            call,
-            answer,
-            invoked_at,
-            answered_at,
-            place,
-            ..
-        } = operation;
+        let Operation { call, answer, invoked_at, answered_at, place, .. } = operation;
         match answer {
             Some(answer) => format!("[{invoked_at}..{answered_at}] at {place}: {call:?} -> {answer:?}"),
             None => format!("[{invoked_at}..] at {place}: {call:?} -> unknown"),

@@ -30,15 +30,7 @@ impl Specification for Register {
 }
 
 fn operation<C, A>(call: C, answer: Option<A>, (invoked_at, answered_at): (u64, u64)) -> Operation<C, A> {
-    Operation {
-        call,
-        answer,
-        invoked_at,
-        answered_at,
-        place: 1,
-        may_be_behind: false,
-        is_applied: true,
-    }
+    Operation { call, answer, invoked_at, answered_at, place: 1, may_be_behind: false, is_applied: true }
 }
 
 fn write(value: u32, at: (u64, u64)) -> Operation<Option<u32>, u32> {
@@ -54,11 +46,7 @@ fn read(value: u32, at: (u64, u64)) -> Operation<Option<u32>, u32> {
 }
 
 fn behind(value: u32, at: (u64, u64), place: u64) -> Operation<Option<u32>, u32> {
-    Operation {
-        place,
-        may_be_behind: true,
-        ..read(value, at)
-    }
+    Operation { place, may_be_behind: true, ..read(value, at) }
 }
 
 fn has_order(history: &[Operation<Option<u32>, u32>]) -> bool {
@@ -67,26 +55,14 @@ fn has_order(history: &[Operation<Option<u32>, u32>]) -> bool {
 
 #[test]
 fn one_after_the_other_each_sees_the_last_write() {
-    assert!(has_order(&[
-        write(1, (0, 1)),
-        read(1, (2, 3)),
-        write(2, (4, 5)),
-        read(2, (6, 7))
-    ]));
+    assert!(has_order(&[write(1, (0, 1)), read(1, (2, 3)), write(2, (4, 5)), read(2, (6, 7))]));
     assert!(!has_order(&[write(1, (0, 1)), write(2, (4, 5)), read(1, (6, 7))]));
     assert!(!has_order(&[write(1, (0, 1)), read(0, (2, 3))]));
 }
 
 #[test]
 fn a_write_that_would_change_nothing_now_may_come_later() {
-    let again = |seen| {
-        [
-            write(1, (0, 1)),
-            write(1, (2, 9)),
-            write(2, (2, 8)),
-            read(seen, (10, 11)),
-        ]
-    };
+    let again = |seen| [write(1, (0, 1)), write(1, (2, 9)), write(2, (2, 8)), read(seen, (10, 11))];
     assert!(has_order(&again(1)));
     assert!(has_order(&again(2)));
 }
@@ -99,10 +75,7 @@ fn what_overlaps_may_come_in_either_order() {
         assert!(has_order(&history), "{last}");
     }
     // But in one order, for everybody.
-    let history: Vec<_> = overlapping
-        .into_iter()
-        .chain([read(1, (11, 12)), read(2, (13, 14))])
-        .collect();
+    let history: Vec<_> = overlapping.into_iter().chain([read(1, (11, 12)), read(2, (13, 14))]).collect();
     assert!(!has_order(&history));
 }
 
@@ -121,11 +94,7 @@ fn a_read_may_be_behind_but_not_behind_what_its_place_has_answered() {
     // The place that answered the write has.
     assert!(!has_order(&[write(1, (0, 1)), behind(0, (2, 3), 1)]));
     // It never goes back.
-    assert!(!has_order(&[
-        write(1, (0, 1)),
-        behind(1, (2, 3), 2),
-        behind(0, (4, 5), 2)
-    ]));
+    assert!(!has_order(&[write(1, (0, 1)), behind(1, (2, 3), 2), behind(0, (4, 5), 2)]));
     // What began after the answer cannot have been seen.
     assert!(!has_order(&[behind(1, (0, 1), 2), write(1, (2, 3))]));
     // Two places may be behind by different amounts.
@@ -164,10 +133,7 @@ const R: &str = "10.0.0.2:6379";
 type Step = (Call, Option<Answer>, (u64, u64));
 
 fn monitor(primary: &str, quorum: u32) -> Call {
-    Call::Monitor {
-        primary: primary.to_owned(),
-        quorum,
-    }
+    Call::Monitor { primary: primary.to_owned(), quorum }
 }
 
 fn set(name: &str, value: &str) -> Call {
@@ -175,11 +141,7 @@ fn set(name: &str, value: &str) -> Call {
 }
 
 fn shape(primary: &str, epoch: u64, open: bool) -> Shape {
-    Shape {
-        primary: primary.to_owned(),
-        epoch,
-        open,
-    }
+    Shape { primary: primary.to_owned(), epoch, open }
 }
 
 fn moves(before: Shape, after: Shape) -> Call {
@@ -188,19 +150,13 @@ fn moves(before: Shape, after: Shape) -> Call {
 
 fn seen(primary: &str, settings: &[(&str, &str)]) -> Option<Answer> {
     let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    Some(Answer::Seen(Some(Seen {
-        primary: Some(primary.to_owned()),
-        settings: settings.iter().map(pair).collect(),
-    })))
+    Some(Answer::Seen(Some(Seen { primary: Some(primary.to_owned()), settings: settings.iter().map(pair).collect() })))
 }
 
 fn explained(start: Option<Group>, steps: Vec<Step>) -> bool {
     let history: Vec<_> = steps
         .into_iter()
-        .map(|(call, answer, at)| Operation {
-            may_be_behind: call == Call::Read,
-            ..operation(call, answer, at)
-        })
+        .map(|(call, answer, at)| Operation { may_be_behind: call == Call::Read, ..operation(call, answer, at) })
         .collect();
     check::<GroupSpec>(&start, &history).is_ok()
 }
@@ -266,27 +222,12 @@ fn what_one_node_removed_may_be_removed_and_set_over_another_one() {
         let first = (Call::Remove, done(), (0, 1));
         explained(Some(Group::new(P, 1)), [vec![first], steps].concat())
     };
-    assert!(removed_and(vec![
-        (Call::Remove, done(), (2, 3)),
-        (Call::Read, Some(Answer::Seen(None)), (4, 5)),
-    ]));
+    assert!(removed_and(vec![(Call::Remove, done(), (2, 3)), (Call::Read, Some(Answer::Seen(None)), (4, 5)),]));
     let set_two = || (set("parallel-syncs", "2"), done(), (2, 3));
-    assert!(removed_and(vec![
-        set_two(),
-        (Call::Read, seen(P, &[(QUORUM, "1"), ("parallel-syncs", "2")]), (4, 5)),
-    ]));
-    assert!(!removed_and(vec![
-        set_two(),
-        (Call::Read, Some(Answer::Seen(None)), (4, 5))
-    ]));
+    assert!(removed_and(vec![set_two(), (Call::Read, seen(P, &[(QUORUM, "1"), ("parallel-syncs", "2")]), (4, 5)),]));
+    assert!(!removed_and(vec![set_two(), (Call::Read, Some(Answer::Seen(None)), (4, 5))]));
     // A removal may have meant the group before this one, but only if there was one.
-    let late = |seen| {
-        vec![
-            (monitor(P, 2), done(), (2, 3)),
-            (Call::Remove, done(), (4, 5)),
-            (Call::Read, seen, (6, 7)),
-        ]
-    };
+    let late = |seen| vec![(monitor(P, 2), done(), (2, 3)), (Call::Remove, done(), (4, 5)), (Call::Read, seen, (6, 7))];
     assert!(removed_and(late(seen(P, &[(QUORUM, "2")]))));
     assert!(removed_and(late(Some(Answer::Seen(None)))));
     assert!(!explained(None, late(seen(P, &[(QUORUM, "2")]))));
@@ -346,26 +287,14 @@ fn what_said_that_nothing_was_done_has_done_nothing() {
 #[test]
 fn requests_and_replies_are_read_as_operators_mean_them() {
     let read = |request: &str| asked(request);
-    assert_eq!(
-        read("SENTINEL MONITOR a 10.0.0.1 6379 2"),
-        Some(("a".to_owned(), monitor(P, 2)))
-    );
-    assert_eq!(
-        read("SENTINEL SET a quorum 3"),
-        Some(("a".to_owned(), set(QUORUM, "3")))
-    );
+    assert_eq!(read("SENTINEL MONITOR a 10.0.0.1 6379 2"), Some(("a".to_owned(), monitor(P, 2))));
+    assert_eq!(read("SENTINEL SET a quorum 3"), Some(("a".to_owned(), set(QUORUM, "3"))));
     assert_eq!(read("SENTINEL RESET a"), None);
     assert_eq!(read("CFG LEADER TRANSFER"), None);
     let says = |call: &Call, reply: Reply| said(call, &reply);
     assert_eq!(says(&Call::Failover, Reply::OK), Said::Answer(Answer::Done));
-    assert_eq!(
-        says(&Call::Failover, Reply::error(errors::FAILOVER_IN_PROGRESS)),
-        Said::Answer(Answer::InProgress)
-    );
-    assert_eq!(
-        says(&Call::Remove, Reply::error(errors::OUTCOME_UNKNOWN)),
-        Said::Unknown
-    );
+    assert_eq!(says(&Call::Failover, Reply::error(errors::FAILOVER_IN_PROGRESS)), Said::Answer(Answer::InProgress));
+    assert_eq!(says(&Call::Remove, Reply::error(errors::OUTCOME_UNKNOWN)), Said::Unknown);
     assert_eq!(says(&Call::Remove, Reply::error(errors::NO_LEADER)), Said::NothingDone);
     assert_eq!(says(&Call::Read, Reply::error(errors::LOADING)), Said::NothingDone);
     assert_eq!(says(&Call::Read, Reply::NullArray), Said::Answer(Answer::Seen(None)));

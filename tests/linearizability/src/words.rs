@@ -23,10 +23,9 @@ pub fn asked(request: &str) -> Option<(String, Call)> {
         return None;
     };
     let call = match (verb.to_ascii_lowercase().as_str(), rest) {
-        ("monitor", [ip, port, quorum]) => Call::Monitor {
-            primary: format!("{ip}:{port}"),
-            quorum: quorum.parse().ok()?,
-        },
+        ("monitor", [ip, port, quorum]) => {
+            Call::Monitor { primary: format!("{ip}:{port}"), quorum: quorum.parse().ok()? }
+        }
         ("remove", []) => Call::Remove,
         ("failover", _) => Call::Failover,
         ("master" | "get-master-addr-by-name", []) => Call::Read,
@@ -76,40 +75,25 @@ fn seen(reply: &Reply) -> Option<Seen> {
     };
     let fields: BTreeMap<String, String> = match reply {
         Reply::Endpoint(place) => {
-            return Some(Seen {
-                primary: Some(place.to_string()),
-                settings: BTreeMap::new(),
-            });
+            return Some(Seen { primary: Some(place.to_string()), settings: BTreeMap::new() });
         }
         Reply::Array(parts) if parts.len() == 2 => {
             let primary = format!("{}:{}", text(&parts[0])?, text(&parts[1])?);
-            return Some(Seen {
-                primary: Some(primary),
-                settings: BTreeMap::new(),
-            });
+            return Some(Seen { primary: Some(primary), settings: BTreeMap::new() });
         }
         Reply::Array(parts) => {
             let pairs = parts.chunks_exact(2);
-            pairs
-                .map(|pair| Some((text(&pair[0])?, text(&pair[1])?)))
-                .collect::<Option<_>>()?
+            pairs.map(|pair| Some((text(&pair[0])?, text(&pair[1])?))).collect::<Option<_>>()?
         }
         Reply::Record(record) => {
             let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
             let fields = record.fields();
-            fields
-                .map(|(name, value)| Some((text(name)?, text(value)?)))
-                .collect::<Option<_>>()?
+            fields.map(|(name, value)| Some((text(name)?, text(value)?))).collect::<Option<_>>()?
         }
         _ => return None,
     };
     let primary = format!("{}:{}", fields.get("ip")?, fields.get("port")?);
     let shown = [QUORUM, "down-after-milliseconds", "failover-timeout", "parallel-syncs"];
-    let settings = shown
-        .iter()
-        .filter_map(|name| Some(((*name).to_owned(), fields.get(*name)?.clone())));
-    Some(Seen {
-        primary: Some(primary),
-        settings: settings.collect(),
-    })
+    let settings = shown.iter().filter_map(|name| Some(((*name).to_owned(), fields.get(*name)?.clone())));
+    Some(Seen { primary: Some(primary), settings: settings.collect() })
 }

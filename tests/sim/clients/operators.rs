@@ -35,40 +35,26 @@ impl Simulation {
         if known.busy || (scripted && known.script.is_empty()) {
             return;
         }
-        let up: Vec<NodeId> = self
-            .nodes
-            .iter()
-            .filter(|node| node.running && node.paused_until == 0)
-            .map(|node| node.id)
-            .collect();
+        let up: Vec<NodeId> =
+            self.nodes.iter().filter(|node| node.running && node.paused_until == 0).map(|node| node.id).collect();
         if up.is_empty() {
             return self.admin_again(operator);
         }
-        let ready: Vec<NodeId> = up
-            .iter()
-            .copied()
-            .filter(|id| self.nodes[*id as usize - 1].status.ready)
-            .collect();
+        let ready: Vec<NodeId> = up.iter().copied().filter(|id| self.nodes[*id as usize - 1].status.ready).collect();
         // Mostly at a node that is in service: one that waits to be added knows of no leader.
-        let choice = if ready.is_empty() || self.core.chance.permille(100) {
-            &up
-        } else {
-            &ready
-        };
+        let choice = if ready.is_empty() || self.core.chance.permille(100) { &up } else { &ready };
         let node = *self.core.chance.pick(choice);
         let text = match self.clients.operators[operator].script.front() {
             Some(text) => text.clone(),
             None => self.draw_request(),
         };
         let session = &mut self.clients.operators[operator].session;
-        let effect = with_view(&self.core, &self.nodes[node as usize - 1], |view| {
-            dispatch(session, view, &words(&text))
-        });
+        let effect =
+            with_view(&self.core, &self.nodes[node as usize - 1], |view| dispatch(session, view, &words(&text)));
         self.operator_looks(&up);
         let Effect::Write { write, render } = effect else {
             if let Effect::Reply(reply) = &effect {
-                self.core
-                    .tell("operator", || format!("at node {node}: {text}: {reply:?}"));
+                self.core.tell("operator", || format!("at node {node}: {text}: {reply:?}"));
             }
             return self.admin_again(operator);
         };
@@ -84,17 +70,7 @@ impl Simulation {
         self.clients.operators[operator].busy = true;
         self.clients.writes.insert(
             request,
-            Writing {
-                operator,
-                node,
-                life,
-                write,
-                render: Some(render),
-                until,
-                sent: false,
-                text,
-                ticket,
-            },
+            Writing { operator, node, life, write, render: Some(render), until, sent: false, text, ticket },
         );
         self.core.push(until, Event::WriteLimit { request });
         self.write_attempt(request);
@@ -103,9 +79,8 @@ impl Simulation {
     /// What nodes show of each group is part of the history.
     fn operator_looks(&mut self, nodes: &[NodeId]) {
         let now = self.core.now;
-        let names: Vec<String> = (0..self.core.settings.groups.len())
-            .map(|group| group_name(group).to_string())
-            .collect();
+        let names: Vec<String> =
+            (0..self.core.settings.groups.len()).map(|group| group_name(group).to_string()).collect();
         for id in nodes {
             let (place, node) = (self.place(*id), &self.nodes[*id as usize - 1]);
             for name in &names {
@@ -170,11 +145,7 @@ impl Simulation {
             return self.admin_again(ADMIN);
         }
         if over || admin.tries > TRIES_MAX {
-            self.core.coverage.mark(if over {
-                "operator: the list goes on"
-            } else {
-                "operator: gave up"
-            });
+            self.core.coverage.mark(if over { "operator: the list goes on" } else { "operator: gave up" });
             admin.script.pop_front();
             admin.tries = 0;
         }
@@ -201,20 +172,14 @@ impl Simulation {
         match self.core.chance.index(18) {
             0..=3 => format!("SENTINEL FAILOVER {name}{}", self.draw_wish(group)),
             4 => format!("SENTINEL RESET {name}"),
-            5 => format!(
-                "SENTINEL SET {name} down-after-milliseconds {}",
-                self.core.chance.pick(&[500, 1_000, 3_000])
-            ),
+            5 => format!("SENTINEL SET {name} down-after-milliseconds {}", self.core.chance.pick(&[500, 1_000, 3_000])),
             6 => format!("SENTINEL SET {name} parallel-syncs {}", self.core.chance.pick(&[1, 2])),
             7 => format!("SENTINEL SET {name} quorum {number}"),
             8 => format!("CFG LEADER TRANSFER {number}"),
             9 => format!("SENTINEL REMOVE {name}"),
             10 => {
                 let ms = *self.core.chance.pick(&[0, 100, 1_000]);
-                format!(
-                    "SENTINEL SET {name} refused-after-milliseconds {ms} busy-down-after-milliseconds {}",
-                    8 * ms
-                )
+                format!("SENTINEL SET {name} refused-after-milliseconds {ms} busy-down-after-milliseconds {}", 8 * ms)
             }
             11 => format!(
                 "SENTINEL SET {name} failover-timeout {}{}{}",
@@ -229,10 +194,9 @@ impl Simulation {
                 ),
                 mode => format!("SENTINEL SET {name} mode {mode}"),
             },
-            13 if self.core.settings.mode == Mode::Beyond => format!(
-                "SENTINEL SET {name} identity {}",
-                self.core.chance.pick(&["strict", "open", "open"])
-            ),
+            13 if self.core.settings.mode == Mode::Beyond => {
+                format!("SENTINEL SET {name} identity {}", self.core.chance.pick(&["strict", "open", "open"]))
+            }
             14 => {
                 let (period, rewrites) = *self.core.chance.pick(&[(0, "yes"), (500, "yes"), (2_000, "no")]);
                 format!(
@@ -312,16 +276,7 @@ impl Simulation {
         let write = Box::new(writing.write.clone());
         let ms = if leader == id { 0 } else { self.core.delay() };
         let life = self.nodes[leader as usize - 1].life;
-        self.core.after(
-            ms,
-            Event::WriteAt {
-                node: leader,
-                life,
-                request,
-                from: id,
-                write,
-            },
-        );
+        self.core.after(ms, Event::WriteAt { node: leader, life, request, from: id, write });
     }
 
     pub(crate) fn write_done(&mut self, request: u64, result: Result<(WriteReply, usize), WriteError>) {
@@ -357,11 +312,7 @@ impl Simulation {
 
     pub(crate) fn write_limit(&mut self, request: u64) {
         let sent = self.clients.writes.get(&request).is_some_and(|writing| writing.sent);
-        let error = if sent {
-            WriteError::Unknown
-        } else {
-            WriteError::NoLeader
-        };
+        let error = if sent { WriteError::Unknown } else { WriteError::NoLeader };
         self.write_answered(request, Err(error));
     }
 
@@ -381,10 +332,7 @@ impl Simulation {
             Err(_) => "operator: refused",
         });
         if let Ok(reply) = &result {
-            self.core.fact(Fact::Acknowledged {
-                write: writing.write.clone(),
-                reply: reply.clone(),
-            });
+            self.core.fact(Fact::Acknowledged { write: writing.write.clone(), reply: reply.clone() });
         }
         if let Some(render) = writing.render.take() {
             let reply = render(result);

@@ -67,13 +67,7 @@ impl Simulation {
             waited_ms: 0,
             ended: Some(server.run_id()),
         });
-        let parent = Parent {
-            who,
-            group: 0,
-            since: 0,
-            has_files: false,
-            load_ms: 0,
-        };
+        let parent = Parent { who, group: 0, since: 0, has_files: false, load_ms: 0 };
         self.core.coverage.mark("run: reports an exit");
         self.send_report(parent, report);
     }
@@ -110,15 +104,11 @@ impl Simulation {
         };
         self.core.coverage.mark(mark);
         let name = self.core.fleet.servers[who].name.clone();
-        self.core
-            .tell(&name, || format!("{mark}, with files: {}", parent.has_files));
+        self.core.tell(&name, || format!("{mark}, with files: {}", parent.has_files));
         self.core.fleet.servers[who].saved_follows = follows;
         self.core.fleet.start(who, parent.has_files, parent.load_ms, now);
         if follows.is_none() {
-            self.core.fact(Fact::StartedAsPrimary {
-                server: who,
-                asked_at: parent.since,
-            });
+            self.core.fact(Fact::StartedAsPrimary { server: who, asked_at: parent.since });
         }
     }
 }

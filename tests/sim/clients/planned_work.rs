@@ -36,10 +36,7 @@ impl Simulation {
     }
 
     pub(super) fn draw_planned_work(&mut self) -> Option<String> {
-        let (drains, moves) = (
-            self.core.settings.work.drains_hosts(),
-            self.core.settings.work.moves_groups(),
-        );
+        let (drains, moves) = (self.core.settings.work.drains_hosts(), self.core.settings.work.moves_groups());
         if !(drains || moves) || self.core.chance.index(3) == 0 {
             return None;
         }
@@ -109,10 +106,7 @@ impl Simulation {
         let number = self.core.chance.index(self.core.settings.groups.len());
         let name = group_name(number);
         let group = state.group_named(name.as_str())?;
-        let left: Vec<Address> = state
-            .memberships()
-            .flat_map(|(_, known)| known.left.keys().copied())
-            .collect();
+        let left: Vec<Address> = state.memberships().flat_map(|(_, known)| known.left.keys().copied()).collect();
         let members: Vec<Address> = group.members.keys().copied().collect();
         Some(match self.core.chance.index(12) {
             0 => format!("CFG CHANGES CANCEL {name}"),

@@ -70,17 +70,12 @@ impl Simulation {
     pub(super) fn proxies_begin(&mut self) {
         for number in 0..self.core.settings.proxies as usize {
             let nodes: Vec<NodeId> = (1..=self.core.settings.nodes).collect();
-            let groups: Vec<String> = (0..self.core.settings.groups.len())
-                .map(|group| group_name(group).to_string())
-                .collect();
+            let groups: Vec<String> =
+                (0..self.core.settings.groups.len()).map(|group| group_name(group).to_string()).collect();
             let names: Vec<&str> = groups.iter().map(String::as_str).collect();
             let (double, name, sentinels): (Box<dyn Double>, _, _) = if self.core.chance.permille(500) {
                 let heartbeat_ms = *self.core.chance.pick(&[1_000, 3_000]);
-                (
-                    Box::new(Netease::new(&names, nodes.len(), heartbeat_ms)),
-                    "netease",
-                    nodes,
-                )
+                (Box::new(Netease::new(&names, nodes.len(), heartbeat_ms)), "netease", nodes)
             } else {
                 let primaries = (0..names.len()).map(|group| format!("10.0.{group}.1:6379"));
                 let servers: Vec<(&str, String)> = names.into_iter().zip(primaries).collect();
@@ -108,11 +103,7 @@ impl Simulation {
 
     fn proxy_later(&mut self, proxy: usize, ms: u64, step: Step) {
         let connection = self.clients.proxies[proxy].connection;
-        let event = Event::Proxy {
-            proxy,
-            connection,
-            step: Box::new(step),
-        };
+        let event = Event::Proxy { proxy, connection, step: Box::new(step) };
         self.core.after(ms, event);
     }
 
@@ -168,12 +159,7 @@ impl Simulation {
         if !self.nodes[id as usize - 1].running {
             if self.nodes[id as usize - 1].gone {
                 // Its operator gives it another one.
-                let there: Vec<NodeId> = self
-                    .nodes
-                    .iter()
-                    .filter(|node| !node.gone)
-                    .map(|node| node.id)
-                    .collect();
+                let there: Vec<NodeId> = self.nodes.iter().filter(|node| !node.gone).map(|node| node.id).collect();
                 self.clients.proxies[number].sentinels[place] = *self.core.chance.pick(&there);
             }
             return self.proxy_lost(number);
@@ -283,11 +269,7 @@ impl Simulation {
     /// Bytes come as they were sent, or cut somewhere.
     fn proxy_hears(&mut self, number: usize, bytes: &[u8]) {
         let connection = self.clients.proxies[number].connection;
-        let cut = if self.core.chance.permille(100) {
-            self.core.chance.index(bytes.len())
-        } else {
-            0
-        };
+        let cut = if self.core.chance.permille(100) { self.core.chance.index(bytes.len()) } else { 0 };
         let (first, second) = bytes.split_at(cut);
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
             if self.clients.proxies[number].connection == connection {
@@ -343,11 +325,7 @@ impl Simulation {
     fn proxy_moved(&mut self, number: usize, group: &str, from: &str, to: &str) {
         let proxy = &self.clients.proxies[number];
         let (name, connection) = (proxy.name, proxy.connection);
-        self.core.coverage.mark(if name == "bdrp" {
-            "proxy: bdrp moved"
-        } else {
-            "proxy: netease moved"
-        });
+        self.core.coverage.mark(if name == "bdrp" { "proxy: bdrp moved" } else { "proxy: netease moved" });
         if self.core.story.is_kept() {
             let text = self.core.named(&format!("{number} moves {group}: {from} -> {to}"));
             self.core.tell(name, || text);

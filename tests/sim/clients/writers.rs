@@ -68,46 +68,31 @@ impl Simulation {
         let Some((_, rest)) = status.split_once(&format!("cfgserver failover {name} --allow-old-data")) else {
             return;
         };
-        let target = rest
-            .strip_prefix(" --to ")
-            .and_then(|rest| rest.split_whitespace().next());
+        let target = rest.strip_prefix(" --to ").and_then(|rest| rest.split_whitespace().next());
         let target = target.map_or_else(String::new, |target| format!(" TO {target}"));
         self.core.coverage.mark(ADVICE_FOLLOWED);
         self.admin_wants(format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA{target}"));
     }
 
     pub(crate) fn wait_for_replicas(&mut self, waiter: Waiter) {
-        let Waiter {
-            server,
-            write,
-            replicas,
-            ..
-        } = waiter;
+        let Waiter { server, write, replicas, .. } = waiter;
         let instance = &self.core.fleet.servers[server];
         let is_connected = instance.alive() && instance.starts == waiter.starts && instance.is_primary();
         if !is_connected || replicas == 0 || self.core.now > waiter.until {
             return;
         }
         if self.core.fleet.confirmations(server, write) >= replicas as usize {
-            return self.core.fact(Fact::WriteConfirmed {
-                server,
-                write,
-                replicas,
-            });
+            return self.core.fact(Fact::WriteConfirmed { server, write, replicas });
         }
         let waited_ms = self.core.now + WAIT_MS - waiter.until;
-        self.core
-            .after(self.core.settings.lag_ms.max(waited_ms), Event::Waiting(waiter));
+        self.core.after(self.core.settings.lag_ms.max(waited_ms), Event::Waiting(waiter));
     }
 
     /// What operators ask of a group with `confirming-replicas`. None of it accepts the loss of data.
     pub(super) fn draw_careful_request(&mut self) -> String {
         let (name, wanted) = (group_name(0), self.core.settings.confirming);
         let state = self.core.log.state();
-        if state
-            .group_named(name.as_str())
-            .is_some_and(|group| group.config.confirming_replicas == 0)
-        {
+        if state.group_named(name.as_str()).is_some_and(|group| group.config.confirming_replicas == 0) {
             return format!("SENTINEL SET {name} confirming-replicas {wanted}");
         }
         let server = self.core.chance.index(self.core.fleet.servers.len());

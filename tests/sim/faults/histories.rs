@@ -35,12 +35,7 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "only-a-joining-replica-confirms",
         fails_with: Some("confirmed writes survive"),
         run: |timing, story| {
-            let settings = Settings {
-                confirming: 1,
-                mode: Mode::Inside,
-                sync_ms: 1_000,
-                ..group(1)
-            };
+            let settings = Settings { confirming: 1, mode: Mode::Inside, sync_ms: 1_000, ..group(1) };
             play(settings, timing, story, joining_replica_confirms)
         },
     },
@@ -48,15 +43,8 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "primary-restarts-before-its-fence-is-saved",
         fails_with: Some("confirmed writes survive"),
         run: |timing, story| {
-            let mut settings = Settings {
-                confirming: 1,
-                mode: Mode::Inside,
-                ..group(1)
-            };
-            settings
-                .workloads
-                .iter_mut()
-                .for_each(|workloads| workloads.saves = false);
+            let mut settings = Settings { confirming: 1, mode: Mode::Inside, ..group(1) };
+            settings.workloads.iter_mut().for_each(|workloads| workloads.saves = false);
             play(settings, timing, story, restarts_unfenced)
         },
     },
@@ -69,11 +57,7 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "queue-emptied-after-all-restart",
         fails_with: None,
         run: |timing, story| {
-            let settings = Settings {
-                appends: true,
-                is_supervised: true,
-                ..group(2)
-            };
+            let settings = Settings { appends: true, is_supervised: true, ..group(2) };
             play(settings, timing, story, queue_is_emptied)
         },
     },
@@ -81,11 +65,7 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "two-restarts-on-redis-6",
         fails_with: None,
         run: |timing, story| {
-            let settings = Settings {
-                version: "6.2.14",
-                is_supervised: true,
-                ..group(1)
-            };
+            let settings = Settings { version: "6.2.14", is_supervised: true, ..group(1) };
             play(settings, timing, story, restarts_twice)
         },
     },
@@ -105,12 +85,8 @@ fn group(replicas: u64) -> Settings {
         strict: false,
         observe: false,
     };
-    let workloads = Workloads {
-        workload: Workload::Growing,
-        saves: true,
-        has_names: false,
-        accept_loss_after_ms: Some(5_000),
-    };
+    let workloads =
+        Workloads { workload: Workload::Growing, saves: true, has_names: false, accept_loss_after_ms: Some(5_000) };
     Settings {
         groups: vec![group],
         workloads: Some(workloads),

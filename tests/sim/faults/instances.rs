@@ -36,8 +36,7 @@ impl Simulation {
         let now = self.core.now;
         self.core.fleet.stop(who, now);
         let ms = self.core.chance.within(1, 600);
-        self.core
-            .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: false }));
+        self.core.after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: false }));
     }
 
     pub(super) fn leave_one_confirmer(&mut self, primary: Index) {
@@ -112,11 +111,7 @@ impl Simulation {
             }
         };
         self.core.coverage.mark(mark);
-        self.says(format!(
-            "{} moves from {} to {address}",
-            self.name(who),
-            self.core.fleet.servers[who].address
-        ));
+        self.says(format!("{} moves from {} to {address}", self.name(who), self.core.fleet.servers[who].address));
         self.core.fleet.readdress(who, address);
     }
 
@@ -128,10 +123,7 @@ impl Simulation {
         }
         self.says(format!("all keys of {name} are deleted"));
         if self.core.chance.permille(700) {
-            let ms = self
-                .core
-                .chance
-                .within(self.core.settings.lag_ms, self.core.settings.lag_ms + 20);
+            let ms = self.core.chance.within(self.core.settings.lag_ms, self.core.settings.lag_ms + 20);
             self.core.after(ms, Event::Fault(Fault::CutFromReplicas { who }));
         }
     }
@@ -185,8 +177,7 @@ impl Simulation {
         let now = self.core.now;
         self.core.fleet.stop(who, now);
         let ms = self.core.chance.within(1, 1_500);
-        self.core
-            .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));
+        self.core.after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));
         let again = ms + self.core.chance.within(10, 3_000);
         self.core.after(again, Event::Fault(Fault::PrimaryCrash));
     }
@@ -239,9 +230,7 @@ impl Simulation {
         }
         let (name, old) = (self.name(who), self.name(primary));
         let whole = self.core.chance.permille(500);
-        self.says(format!(
-            "somebody makes {name} a primary by hand, and turns {old}: {whole}"
-        ));
+        self.says(format!("somebody makes {name} a primary by hand, and turns {old}: {whole}"));
         self.core.fleet.become_primary(who, now);
         self.core.fleet.servers[who].promoted_by_hand = true;
         self.note_intrusion(who);
@@ -262,14 +251,11 @@ impl Simulation {
         let now = self.core.now;
         self.core.fleet.stop(who, now);
         let (source, follows) = self.stranger(who);
-        self.core
-            .fleet
-            .replace_with_stranger(who, source, follows, &mut self.core.chance);
+        self.core.fleet.replace_with_stranger(who, source, follows, &mut self.core.chance);
         self.note_intrusion(who);
         self.core.fleet.servers[who].asks_since = None;
         let ms = self.core.chance.within(100, 5_000);
-        self.core
-            .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));
+        self.core.after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));
     }
 
     /// The primary of another group whose data a stranger has, if any, and the address that it follows.

@@ -73,11 +73,7 @@ impl Budget {
     /// A world whose members the nodes know has long been whole. With `confirming-replicas`, the leader first has to set it up.
     pub(crate) fn at_start(settings: &Settings) -> Self {
         let is_whole = settings.warm && settings.confirming == 0;
-        Self {
-            allowed: u32::from(is_whole),
-            whole_since: is_whole.then_some((0, 1)),
-            ..Self::default()
-        }
+        Self { allowed: u32::from(is_whole), whole_since: is_whole.then_some((0, 1)), ..Self::default() }
     }
 }
 
@@ -118,9 +114,7 @@ impl Simulation {
     fn looks_protected(&self) -> bool {
         let (stage, state) = (self.stage(), self.core.log.state());
         self.core.settings.confirming == 0
-            || state
-                .groups()
-                .all(|group| stage.complaint(group).is_some_and(|text| text.is_empty()))
+            || state.groups().all(|group| stage.complaint(group).is_some_and(|text| text.is_empty()))
     }
 
     fn has_been_whole(&self) -> bool {
@@ -130,12 +124,7 @@ impl Simulation {
 
     fn looks_whole(&self) -> bool {
         let net = &self.core.net;
-        let is_led = self.core.log.led
-            && self
-                .core
-                .log
-                .leader
-                .is_some_and(|leader| net.in_contact(leader, leader));
+        let is_led = self.core.log.led && self.core.log.leader.is_some_and(|leader| net.in_contact(leader, leader));
         let has_no_cut = net.cut.is_empty() && net.cut_to.is_empty() && net.cut_from.is_empty();
         is_led && has_no_cut && (0..self.core.settings.groups.len()).all(|group| self.has_one_stream(group))
     }
@@ -225,11 +214,7 @@ impl Simulation {
         let server = &mut self.core.fleet.servers[who];
         server.host_up = false;
         let longest_ms = if server.appends { UNSYNCED_MS } else { UNSAVED_MS };
-        let lost_ms = if server.syncs_always() {
-            0
-        } else {
-            self.core.chance.within(0, longest_ms)
-        };
+        let lost_ms = if server.syncs_always() { 0 } else { self.core.chance.within(0, longest_ms) };
         server.saved_until = Some(self.core.now - lost_ms);
         self.streams();
     }
@@ -249,11 +234,7 @@ impl Simulation {
         }
         for who in self.budget.lost.clone() {
             self.says(format!("{} is lost for good", self.name(who)));
-            if self.core.chance.permille(500) {
-                self.lose_power(who)
-            } else {
-                self.core.fleet.stop(who, self.core.now)
-            }
+            if self.core.chance.permille(500) { self.lose_power(who) } else { self.core.fleet.stop(who, self.core.now) }
         }
         let node = self.core.chance.within(1, self.core.net.nodes);
         self.says(format!("node {node} is lost for good"));

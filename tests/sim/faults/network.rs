@@ -125,10 +125,7 @@ impl Simulation {
 
     pub(super) fn partition(&mut self, primary: Index, node: NodeId) {
         let all = 0..self.core.fleet.servers.len();
-        let near = Vec::from_iter(
-            all.clone()
-                .filter(|who| *who == primary || self.core.chance.permille(300)),
-        );
+        let near = Vec::from_iter(all.clone().filter(|who| *who == primary || self.core.chance.permille(300)));
         let node = Some(node).filter(|_| self.core.chance.permille(500));
         let names = Vec::from_iter(near.iter().map(|who| self.name(*who))).join(", ");
         self.says(format!("{names} and node {node:?} are cut off from the rest"));
@@ -145,10 +142,7 @@ impl Simulation {
         for far in all.filter(|who| !near.contains(who)) {
             // Some links between the two sides survive.
             let cut = near.iter().filter(|_| self.core.chance.permille(850));
-            self.core
-                .fleet
-                .cut
-                .extend(cut.map(|who| (far.min(*who), far.max(*who))));
+            self.core.fleet.cut.extend(cut.map(|who| (far.min(*who), far.max(*who))));
         }
         self.core.topology_changed();
         self.streams();
@@ -164,10 +158,7 @@ impl Simulation {
     /// Cuts a replica off from its primary until the network is healed.
     pub(super) fn sever(&mut self, primary: Index, replica: Index) {
         self.says(format!("{} does not reach {}", self.name(replica), self.name(primary)));
-        self.core
-            .fleet
-            .cut
-            .extend((primary != replica).then_some((primary.min(replica), primary.max(replica))));
+        self.core.fleet.cut.extend((primary != replica).then_some((primary.min(replica), primary.max(replica))));
         self.streams();
     }
 
@@ -179,8 +170,7 @@ impl Simulation {
         self.core.net.cut_to.insert((id, primary));
         self.core.net.cut_from.insert((id, primary));
         let ms = self.core.settings.groups[group].down_after_ms + self.core.chance.within(200, 1_000);
-        self.core
-            .after(ms, Event::Fault(Fault::NodeFaded { node: id, primary }));
+        self.core.after(ms, Event::Fault(Fault::NodeFaded { node: id, primary }));
     }
 
     pub(super) fn faded(&mut self, id: NodeId, primary: Index) {

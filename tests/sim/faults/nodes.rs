@@ -19,10 +19,7 @@ impl Simulation {
             // was synced since is written after it to the same file.
             let founded = self.core.log.founded;
             let node = &mut self.nodes[id as usize - 1];
-            node.applied = node
-                .applied
-                .saturating_sub(self.core.chance.index(4))
-                .max(founded.min(node.applied));
+            node.applied = node.applied.saturating_sub(self.core.chance.index(4)).max(founded.min(node.applied));
         }
         let ms = self.core.chance.within(100, 8_000);
         self.core.after(ms, Event::NodeStarts { node: id });

@@ -35,11 +35,7 @@ impl Simulation {
         }
         let (from, until) = (core.settings.calm_ms, core.settings.calm_ms + core.settings.chaos_ms);
         let at = START + core.chance.within(from, until);
-        let kind = if core.chance.permille(600) {
-            &(Fault::RegionCut, CUT)
-        } else {
-            &(Fault::RegionLost, LOST)
-        };
+        let kind = if core.chance.permille(600) { &(Fault::RegionCut, CUT) } else { &(Fault::RegionLost, LOST) };
         core.push(at, Event::Accident(kind));
     }
 
@@ -55,9 +51,7 @@ impl Simulation {
         let there = servers.filter(|(_, server)| regions.of_ip(server.address.ip) == name);
         Some(Side {
             name: name.to_owned(),
-            nodes: (1..=self.core.net.nodes)
-                .filter(|id| id % 2 == u64::from(place == 0))
-                .collect(),
+            nodes: (1..=self.core.net.nodes).filter(|id| id % 2 == u64::from(place == 0)).collect(),
             servers: there.map(|(index, _)| index).collect(),
         })
     }

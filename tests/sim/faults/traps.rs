@@ -66,18 +66,9 @@ const MOMENTS: &[(Moment, &str)] = &[
 const HANDED_OVER: &str = "moment: leadership handed over, and its receiver cut off";
 
 const DEEDS: &[(Deed, &str)] = &[
-    (
-        Deed::OldPrimaryBack { keeps_data: true },
-        "at that moment: old primary back",
-    ),
-    (
-        Deed::OldPrimaryBack { keeps_data: true },
-        "at that moment: old primary back",
-    ),
-    (
-        Deed::OldPrimaryBack { keeps_data: false },
-        "at that moment: old primary back, empty",
-    ),
+    (Deed::OldPrimaryBack { keeps_data: true }, "at that moment: old primary back"),
+    (Deed::OldPrimaryBack { keeps_data: true }, "at that moment: old primary back"),
+    (Deed::OldPrimaryBack { keeps_data: false }, "at that moment: old primary back, empty"),
     (Deed::OldPrimaryReached, "at that moment: old primary reached again"),
     (Deed::OldPrimaryReached, "at that moment: old primary reached again"),
     (Deed::LeaderCrash, "at that moment: leader crash"),
@@ -87,10 +78,7 @@ const DEEDS: &[(Deed, &str)] = &[
     (Deed::NodeAdded, "at that moment: node added"),
     (Deed::CandidateCrash, "at that moment: candidate crash"),
     (Deed::CandidateEmptied, "at that moment: candidate emptied"),
-    (
-        Deed::CandidateReplaced,
-        "at that moment: a stranger in the candidate's place",
-    ),
+    (Deed::CandidateReplaced, "at that moment: a stranger in the candidate's place"),
     (Deed::SlowDisks, "at that moment: all disks slow"),
     (Deed::Observe, "at that moment: mode observe"),
     (Deed::Removed, "at that moment: group removed"),
@@ -122,12 +110,8 @@ impl Simulation {
             _ => true,
         };
         let deeds = Vec::from_iter(DEEDS.iter().filter(is_possible).copied());
-        let trap = Trap {
-            group,
-            primary,
-            moment: *self.core.chance.pick(MOMENTS),
-            deed: *self.core.chance.pick(&deeds),
-        };
+        let trap =
+            Trap { group, primary, moment: *self.core.chance.pick(MOMENTS), deed: *self.core.chance.pick(&deeds) };
         self.says(format!("{} waits for {}", trap.deed.1, trap.moment.1));
         match trap.deed.0 {
             Deed::OldPrimaryBack { .. } if !self.may_restart(primary) => return,
@@ -137,10 +121,7 @@ impl Simulation {
                 self.says(format!("{name} crashes"));
                 self.core.fleet.stop(primary, now);
                 // Should that moment never come.
-                let up = Fault::ServerUp {
-                    who: primary,
-                    keeps_data: true,
-                };
+                let up = Fault::ServerUp { who: primary, keeps_data: true };
                 self.core.after(20_000, Event::Fault(up));
             }
             Deed::OldPrimaryReached => self.cut_server_from_nodes(primary),
@@ -226,27 +207,15 @@ fn failover_of(group: usize) -> String {
 
 fn moment_of(fact: &Fact) -> Option<(GroupId, Moment)> {
     match fact {
-        Fact::Committed {
-            command,
-            outcome: CommandOutcome::Done { .. },
-            ..
-        } => match command.as_ref() {
+        Fact::Committed { command, outcome: CommandOutcome::Done { .. }, .. } => match command.as_ref() {
             Command::OpenFailover { group, .. } => Some((*group, Moment::Opened)),
             Command::CompletePromotion { group, .. } | Command::CompleteSplit { group, .. } => {
                 Some((*group, Moment::Completed))
             }
             _ => None,
         },
-        Fact::OrderSent {
-            group,
-            order: Order::Promote,
-            ..
-        } => Some((*group, Moment::PromoteSent)),
-        Fact::OrderDone {
-            group,
-            order: Order::Promote,
-            ..
-        } => Some((*group, Moment::Promoted)),
+        Fact::OrderSent { group, order: Order::Promote, .. } => Some((*group, Moment::PromoteSent)),
+        Fact::OrderDone { group, order: Order::Promote, .. } => Some((*group, Moment::Promoted)),
         _ => None,
     }
 }

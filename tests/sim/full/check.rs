@@ -13,19 +13,10 @@ use turmoil::Sim;
 
 /// All checks, by what they hold.
 pub(super) const CHECKS: &[(&str, fn())] = &[
-    (
-        "a cut holds bytes back and loses none",
-        a_cut_holds_bytes_back_and_loses_none,
-    ),
-    (
-        "a cut one way leaves the other open",
-        a_cut_one_way_leaves_the_other_open,
-    ),
+    ("a cut holds bytes back and loses none", a_cut_holds_bytes_back_and_loses_none),
+    ("a cut one way leaves the other open", a_cut_one_way_leaves_the_other_open),
     ("nobody connects across a cut", nobody_connects_across_a_cut),
-    (
-        "a process that stands still goes on later",
-        a_process_that_stands_still_goes_on_later,
-    ),
+    ("a process that stands still goes on later", a_process_that_stands_still_goes_on_later),
     (
         "who was cut off when a process ended hears of it when the cut is over",
         who_was_cut_off_when_a_process_ended_hears_of_it_later,

@@ -57,10 +57,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(plan: Plan, instances: Instances) -> Self {
-        Self {
-            notes: Arc::new(Mutex::new(Notes::new(plan))),
-            instances,
-        }
+        Self { notes: Arc::new(Mutex::new(Notes::new(plan))), instances }
     }
 
     /// Makes their machine, and starts them.
@@ -134,9 +131,7 @@ impl Clients {
         for name in histories.names() {
             histories.ends_as(&name, state.group_named(&name).map(AsRef::as_ref), now);
         }
-        notes
-            .coverage
-            .add("operator: operations in an order", histories.length() as u64);
+        notes.coverage.add("operator: operations in an order", histories.length() as u64);
         let checked = histories.check();
         checked.map_err(|why| format!("what operators heard has no order: {why}"))
     }

@@ -40,18 +40,10 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(usual_ms: u64) -> Self {
-        let usual = Pace {
-            least: 0,
-            most: usual_ms,
-        };
+        let usual = Pace { least: 0, most: usual_ms };
         let pace = Arc::new(Mutex::new(usual));
         let drive = Drive::new(MemoryStore::with_syncing(MemorySyncMode::Manual), pace.clone());
-        Self {
-            drive: Arc::new(Mutex::new(Arc::new(drive))),
-            copy: Arc::default(),
-            pace,
-            usual,
-        }
+        Self { drive: Arc::new(Mutex::new(Arc::new(drive))), copy: Arc::default(), pace, usual }
     }
 
     /// What the next process, or the one that runs, uses.
@@ -110,11 +102,7 @@ impl Disk {
 
 impl Drive {
     fn new(memory: MemoryStore, pace: Arc<Mutex<Pace>>) -> Self {
-        Self {
-            memory,
-            asked: Notify::new(),
-            pace,
-        }
+        Self { memory, asked: Notify::new(), pace }
     }
 
     /// Syncs what is asked for, one sync after another.

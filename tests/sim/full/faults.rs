@@ -215,10 +215,7 @@ impl SimulatedCluster {
         let group = self.chance.index(self.settings.groups.len());
         let primary = self.primary_of(group);
         let lasts = self.chance.within(200, 6_000);
-        let name = KINDS
-            .iter()
-            .find(|(kind, _)| *kind == fault)
-            .map_or("fault", |(_, name)| *name);
+        let name = KINDS.iter().find(|(kind, _)| *kind == fault).map_or("fault", |(_, name)| *name);
         let happened = match fault {
             Fault::Kill => self.goes_down(any, false, lasts),
             Fault::KillLeader => self.goes_down(leader, false, lasts),

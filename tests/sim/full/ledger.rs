@@ -40,11 +40,7 @@ impl Ledger {
 
     /// The state after the last committed entry.
     pub(crate) fn state(&self) -> Arc<State> {
-        self.inner()
-            .places
-            .last()
-            .map(|place| place.state.clone())
-            .unwrap_or_default()
+        self.inner().places.last().map(|place| place.state.clone()).unwrap_or_default()
     }
 
     /// Place of the last committed entry.
@@ -107,10 +103,7 @@ impl Inner {
     fn entry(&mut self, node: NodeId, entry: AppliedEntry<'_>) {
         let next = self.places.len() as u64;
         if entry.index > next {
-            return self.fail(format!(
-                "node {node} applies {} while {next} was never applied",
-                entry.index
-            ));
+            return self.fail(format!("node {node} applies {} while {next} was never applied", entry.index));
         }
         self.applied.insert(node, entry.index);
         if let Some(known) = self.places.get(entry.index as usize) {
@@ -153,9 +146,7 @@ impl Inner {
         self.applied.insert(node, index);
         match self.places.get(index as usize) {
             Some(known) if known.digest == digest(state) => {}
-            _ => self.fail(format!(
-                "one log, one state: node {node} takes a snapshot of {index} that nobody else has"
-            )),
+            _ => self.fail(format!("one log, one state: node {node} takes a snapshot of {index} that nobody else has")),
         }
     }
 

@@ -348,10 +348,7 @@ impl Machine {
             deny_scripts_reconfig: true,
             run_scripts: RunScripts::default(),
             tls: TlsConfig::default(),
-            limits: Limits {
-                round_trip: self.parts.tuning.round_trip,
-                ..Limits::default()
-            },
+            limits: Limits { round_trip: self.parts.tuning.round_trip, ..Limits::default() },
             config_file: None,
             remarks: Vec::new(),
         }
@@ -366,9 +363,7 @@ async fn gone() -> turmoil::Result {
 
 /// Where a node is reached.
 pub(crate) fn host_port(id: NodeId) -> HostPort {
-    format!("{}:{PORT}", address(id))
-        .parse()
-        .expect("an address is a host and a port")
+    format!("{}:{PORT}", address(id)).parse().expect("an address is a host and a port")
 }
 
 /// How the first nodes found their cluster.

@@ -75,9 +75,7 @@ impl Scene for Moment<'_> {
             paused_ms: machine.paused_ms(self.now),
             just_paused_ms: machine.just_paused_ms(self.now),
             skewed: machine.is_skewed(),
-            leads: leadership
-                .filter(|now| now.is_leader && !machine.host.is_stopped())
-                .map(|now| now.term),
+            leads: leadership.filter(|now| now.is_leader && !machine.host.is_stopped()).map(|now| now.term),
             state: state.unwrap_or_default(),
             // Not known here: the rules that ask are as strict as they can be.
             applying: false,

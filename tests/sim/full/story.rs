@@ -40,10 +40,7 @@ pub(crate) struct Story {
 
 impl Story {
     pub(crate) fn kept() -> Self {
-        Self {
-            kept: true,
-            ..Self::default()
-        }
+        Self { kept: true, ..Self::default() }
     }
 
     pub(crate) fn is_kept(&self) -> bool {

@@ -224,22 +224,12 @@ impl SimulatedCluster {
         let committed = self.ledger.take()?;
         if !committed.is_empty() {
             self.instances.know(&self.ledger.state());
-            let nodes = self
-                .members()
-                .into_iter()
-                .map(|id| SocketAddr::new(node::address(id), node::PORT));
+            let nodes = self.members().into_iter().map(|id| SocketAddr::new(node::address(id), node::PORT));
             self.clients.set_nodes(nodes.collect());
         }
         let now = self.now();
         for fact in &committed {
-            if let Fact::Committed {
-                command,
-                outcome,
-                before,
-                after,
-                ..
-            } = fact
-            {
+            if let Fact::Committed { command, outcome, before, after, .. } = fact {
                 crate::reached::mark(&mut self.coverage, command, outcome);
                 self.clients.committed(command, before, after, (now - 20_000, now));
                 if self.story.is_kept() {
@@ -294,9 +284,8 @@ impl SimulatedCluster {
     }
 
     fn stories(&mut self) {
-        let names: Vec<String> = self
-            .instances
-            .look(|fleet| fleet.servers.iter().map(|server| server.name.clone()).collect());
+        let names: Vec<String> =
+            self.instances.look(|fleet| fleet.servers.iter().map(|server| server.name.clone()).collect());
         for (at, who, what) in self.instances.take_story() {
             self.story.tell(at - START, &names[who], &what);
         }
@@ -307,9 +296,7 @@ impl SimulatedCluster {
 
     fn ends_of_faults(&mut self) {
         let now = self.now();
-        let (due, rest) = std::mem::take(&mut self.undos)
-            .into_iter()
-            .partition(|(at, _)| *at <= now);
+        let (due, rest) = std::mem::take(&mut self.undos).into_iter().partition(|(at, _)| *at <= now);
         self.undos = rest;
         let due: Vec<(u64, Undo)> = due;
         for (_, undo) in due {
@@ -324,9 +311,7 @@ impl SimulatedCluster {
             Phase::Setup if self.clients.are_set_up() => {
                 let told_ms = TOLD_MS + 4 * self.round_trip_ms;
                 let until = now + self.settings.calm_ms.max(told_ms);
-                self.phase = Phase::Calm {
-                    until: until.max(START + CALM_UNTIL_MS),
-                };
+                self.phase = Phase::Calm { until: until.max(START + CALM_UNTIL_MS) };
             }
             Phase::Setup if now > START + SETUP_MS => return Err("the groups cannot be set up".to_owned()),
             Phase::Setup => self.copy_disks(),

@@ -30,16 +30,11 @@ impl Invariant for Acknowledged {
                 self.committed.push((command.as_ref().clone(), outcome.clone()));
                 Ok(())
             }
-            Fact::Acknowledged {
-                write,
-                reply: WriteReply::Outcome { outcome, revision },
-            } => {
+            Fact::Acknowledged { write, reply: WriteReply::Outcome { outcome, revision } } => {
                 scene.judges(self.name());
                 let state = scene.state();
                 if *revision > state.revision() {
-                    return Err(format!(
-                        "{write:?} was acknowledged at revision {revision}, which is to come"
-                    ));
+                    return Err(format!("{write:?} was acknowledged at revision {revision}, which is to come"));
                 }
                 let is_it = |command: &Command| match write {
                     Write::Command(written) => written == command,
@@ -77,9 +72,7 @@ impl Invariant for Acknowledged {
                 if nothing || stands || known.any(|(command, done)| is_it(command) && done == outcome) {
                     return Ok(());
                 }
-                Err(format!(
-                    "{write:?} was acknowledged ({outcome:?}) and is not in the log"
-                ))
+                Err(format!("{write:?} was acknowledged ({outcome:?}) and is not in the log"))
             }
             _ => Ok(()),
         }

@@ -19,22 +19,10 @@ impl Invariant for Addresses {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                before,
-                after,
-                events,
-                ..
-            } => after
-                .groups()
-                .try_for_each(|group| switched(command, before, group, events)),
-            Fact::OrderSent {
-                group,
-                address,
-                order: Order::ReplicaOf { primary, .. },
-                applied,
-                ..
-            } => {
+            Fact::Committed { command, before, after, events, .. } => {
+                after.groups().try_for_each(|group| switched(command, before, group, events))
+            }
+            Fact::OrderSent { group, address, order: Order::ReplicaOf { primary, .. }, applied, .. } => {
                 scene.judges(self.name());
                 let group = applied.group(*group);
                 let committed = group.map(|group| group.primary);
@@ -79,10 +67,7 @@ fn switched(command: &Command, before: &State, group: &Group, events: &[Event]) 
             if switches && is_told {
                 return Ok(());
             }
-            Err(format!(
-                "{} moved from {from} to {} by {command:?}, told: {told:?}",
-                group.name, group.primary
-            ))
+            Err(format!("{} moved from {from} to {} by {command:?}, told: {told:?}", group.name, group.primary))
         }
     }
 }

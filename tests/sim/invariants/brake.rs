@@ -42,23 +42,10 @@ impl Invariant for Brake {
                 self.followed_at.entry(server.address).or_insert((now, now)).1 = now;
             }
         }
-        let Fact::Committed {
-            command,
-            outcome: CommandOutcome::Done { .. },
-            before,
-            after,
-            ..
-        } = fact
-        else {
+        let Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, after, .. } = fact else {
             return Ok(());
         };
-        let Command::OpenFailover {
-            group,
-            kind: FailoverKind::Automatic,
-            candidate,
-            ..
-        } = command.as_ref()
-        else {
+        let Command::OpenFailover { group, kind: FailoverKind::Automatic, candidate, .. } = command.as_ref() else {
             return Ok(());
         };
         let (Some(group), now) = (before.group(*group), after.header().now) else {
@@ -74,10 +61,7 @@ impl Invariant for Brake {
         let is_false_alarm = |switch: &&Switch| {
             let former = scene.server_at(switch.from);
             let former = former.filter(|server| server.running && group.members.contains_key(&switch.from));
-            let is_back = self
-                .followed_at
-                .get(&switch.from)
-                .is_some_and(|(first, last)| last - first > KNOWN_MS);
+            let is_back = self.followed_at.get(&switch.from).is_some_and(|(first, last)| last - first > KNOWN_MS);
             switch.automatic && is_back && former.is_some_and(|server| Some(server.run_id()) == switch.from_run_id)
         };
         let recorded = group.primary_member().and_then(|member| member.run_id.clone());

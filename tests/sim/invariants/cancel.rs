@@ -22,24 +22,14 @@ impl Invariant for Cancel {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::OrderSent {
-                group,
-                order: Order::Promote,
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { group, order: Order::Promote, applied, .. } => {
                 let epoch = applied.group(*group).map(|group| group.epoch);
                 self.promoted.extend(epoch.map(|epoch| (*group, epoch)));
                 Ok(())
             }
             Fact::Committed { command, outcome, .. } => match (command.as_ref(), outcome) {
                 (
-                    Command::AbortFailover {
-                        fault: FailoverAbortReason::PrimaryBack,
-                        group,
-                        epoch,
-                        ..
-                    },
+                    Command::AbortFailover { fault: FailoverAbortReason::PrimaryBack, group, epoch, .. },
                     CommandOutcome::Done { .. },
                 ) if !self.promoted.contains(&(*group, *epoch)) => {
                     scene.judges(self.name());
@@ -49,12 +39,7 @@ impl Invariant for Cancel {
                     Err(format!("broken rule of the state: {rule}"))
                 }
                 (
-                    Command::AbortFailover {
-                        group,
-                        epoch,
-                        fault: FailoverAbortReason::PrimaryBack,
-                        ..
-                    },
+                    Command::AbortFailover { group, epoch, fault: FailoverAbortReason::PrimaryBack, .. },
                     CommandOutcome::Done { .. },
                 ) if self.promoted.contains(&(*group, *epoch)) => {
                     Err(format!("group {group} epoch {epoch} was cancelled after its order"))

@@ -67,24 +67,12 @@ impl Invariant for Chain {
                 }
                 Ok(())
             }
-            Fact::Told {
-                client,
-                connection,
-                group,
-                from,
-                to,
-                subscribed,
-                listed,
-            } => {
+            Fact::Told { client, connection, group, from, to, subscribed, listed } => {
                 scene.judges(self.name());
                 let key = (*client, *connection, group.clone());
                 self.told(key, *from, *to, *subscribed, *listed)
             }
-            Fact::Subscribed {
-                client,
-                connection,
-                applied,
-            } => {
+            Fact::Subscribed { client, connection, applied } => {
                 scene.judges(self.name());
                 self.up_to_date(*client, *connection, applied)
             }
@@ -129,9 +117,7 @@ impl Chain {
         let expects = before.filter(|known| !self.begins_anew(group, *known));
         if let (Some(from), Some(Known { address: known, .. })) = (from, expects) {
             if from != known {
-                return Err(format!(
-                    "client {client}: {group} moved from {from}, but it knew {known}"
-                ));
+                return Err(format!("client {client}: {group} moved from {from}, but it knew {known}"));
             }
             if to == known {
                 return Err(format!("client {client}: {group} moved to {to}, where it was"));
@@ -141,22 +127,15 @@ impl Chain {
         let history = self.history.get(group).map(Vec::as_slice).unwrap_or_default();
         let found = history.iter().skip(place).position(|(_, address)| *address == to);
         let Some(found) = found else {
-            return Err(format!(
-                "client {client}: {group} went back to {to}, or it was never there"
-            ));
+            return Err(format!("client {client}: {group} went back to {to}, or it was never there"));
         };
         if let (None, Some(Known { address: known, .. }), true) = (from, expects, subscribed)
             && known != to
         {
-            return Err(format!(
-                "client {client}: {group} is at {to}, but no event said so; it knew {known}"
-            ));
+            return Err(format!("client {client}: {group} is at {to}, but no event said so; it knew {known}"));
         }
-        let known = Known {
-            place: place + found,
-            address: to,
-            listed: listed && before.is_none_or(|known| known.listed),
-        };
+        let known =
+            Known { place: place + found, address: to, listed: listed && before.is_none_or(|known| known.listed) };
         self.told.insert(key, known);
         Ok(())
     }

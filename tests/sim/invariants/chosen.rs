@@ -43,44 +43,27 @@ impl Invariant for Chosen {
             && let Command::AbortFailover { group, .. } = command.as_ref()
         {
             let failover = before.group(*group).and_then(|group| group.failover.as_ref());
-            self.failed
-                .extend(failover.map(|failover| (failover.candidate, scene.now())));
+            self.failed.extend(failover.map(|failover| (failover.candidate, scene.now())));
         }
         if let Fact::Committed { before, after, .. } = fact {
-            for group in after
-                .groups()
-                .filter(|group| group.config.identity == IdentityPolicy::Strict)
-            {
-                let found = group
-                    .members
-                    .keys()
-                    .filter(|address| before.group_at(**address).is_none());
+            for group in after.groups().filter(|group| group.config.identity == IdentityPolicy::Strict) {
+                let found = group.members.keys().filter(|address| before.group_at(**address).is_none());
                 self.found_strictly.extend(found);
             }
         }
         let (leader, group, kind, candidate, before) = match fact {
-            Fact::Opening {
-                node,
-                group,
-                kind,
-                candidate,
-                applied,
-                ..
-            } => {
+            Fact::Opening { node, group, kind, candidate, applied, .. } => {
                 self.tells_openings = true;
                 (Some(*node), group, kind, candidate, applied)
             }
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                ..
-            } if !self.tells_openings => match command.as_ref() {
-                Command::OpenFailover {
-                    group, kind, candidate, ..
-                } => (leader(scene), group, kind, candidate, before),
-                _ => return Ok(()),
-            },
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, .. } if !self.tells_openings => {
+                match command.as_ref() {
+                    Command::OpenFailover { group, kind, candidate, .. } => {
+                        (leader(scene), group, kind, candidate, before)
+                    }
+                    _ => return Ok(()),
+                }
+            }
             _ => return Ok(()),
         };
         let Some(group) = before.group(*group) else {
@@ -151,10 +134,7 @@ impl Chosen {
             }
             match (state.is_drained(chosen.address.ip), state.is_drained(rival.address.ip)) {
                 (true, false) => {
-                    return Err(format!(
-                        "{} is chosen, on a drained host, not {}",
-                        chosen.name, rival.name
-                    ));
+                    return Err(format!("{} is chosen, on a drained host, not {}", chosen.name, rival.name));
                 }
                 (false, true) => continue,
                 _ => {}
@@ -187,12 +167,9 @@ fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &S
     let able = server.alive() && !server.hung(now) && !server.loading(now) && server.priority != 0;
     let cut_off = server.link_lost_at.is_some_and(|at| LOST_MS.contains(&(now - at)));
     let received = scene.received(leader, group.id, address);
-    let known = received
-        .info
-        .zip(server.link_lost_at)
-        .is_some_and(|((at, info), lost_at)| {
-            let same = info.run_id == server.run_id() && info.replica_offset == server.offset;
-            received.is_answering && at >= lost_at && at + known_ms <= now && same
-        });
+    let known = received.info.zip(server.link_lost_at).is_some_and(|((at, info), lost_at)| {
+        let same = info.run_id == server.run_id() && info.replica_offset == server.offset;
+        received.is_answering && at >= lost_at && at + known_ms <= now && same
+    });
     is_copy && able && cut_off && !server.is_primary() && !server.link_up() && !server.syncing() && known
 }

@@ -46,11 +46,7 @@ impl Confirmed {
     /// Fails if the named primary serves, and lacks an unreported write that was confirmed by the time `until`.
     fn check_primary(&mut self, scene: &dyn Scene, until: u64) -> Result<(), String> {
         let fleet = scene.fleet();
-        let Some(primary) = self
-            .succession
-            .primary()
-            .filter(|who| fleet.servers[*who].serves(scene.now()))
-        else {
+        let Some(primary) = self.succession.primary().filter(|who| fleet.servers[*who].serves(scene.now())) else {
             return Ok(());
         };
         let stream = fleet.servers[primary].lineage;
@@ -66,10 +62,7 @@ impl Confirmed {
             return Ok(());
         };
         let (name, ago) = (&fleet.servers[primary].name, scene.now() - at);
-        Err(format!(
-            "{name} lacks {write:?}, which was confirmed {ago} ms ago, and {} more",
-            lost.count()
-        ))
+        Err(format!("{name} lacks {write:?}, which was confirmed {ago} ms ago, and {} more", lost.count()))
     }
 }
 
@@ -89,12 +82,7 @@ fn has_new_report(before: &State, after: &State) -> bool {
 }
 
 fn note_recovery(scene: &dyn Scene, command: &Command) {
-    let Command::OpenFailover {
-        check: DurabilityCheck::Recovery,
-        candidate,
-        ..
-    } = command
-    else {
+    let Command::OpenFailover { check: DurabilityCheck::Recovery, candidate, .. } = command else {
         return;
     };
     let Some(server) = scene.server_at(*candidate) else {
@@ -124,16 +112,12 @@ impl Invariant for Confirmed {
             (self.writes, self.verified) = (Vec::new(), None);
         }
         match fact {
-            Fact::WriteConfirmed {
-                server,
-                write,
-                replicas,
-            } if *replicas == self.succession.setting() && self.succession.is_promised(*server) => {
+            Fact::WriteConfirmed { server, write, replicas }
+                if *replicas == self.succession.setting() && self.succession.is_promised(*server) =>
+            {
                 self.writes.push((*write, scene.now()));
             }
-            Fact::Committed {
-                command, before, after, ..
-            } => {
+            Fact::Committed { command, before, after, .. } => {
                 note_recovery(scene, command);
                 if matches!(command.as_ref(), Command::CompletePromotion { .. }) {
                     self.switched_at = scene.now();

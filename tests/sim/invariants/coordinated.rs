@@ -34,13 +34,7 @@ impl Invariant for Coordinated {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::OrderDone {
-                group,
-                server,
-                order: Order::StepDown { .. },
-                was_primary: true,
-                ..
-            } => {
+            Fact::OrderDone { group, server, order: Order::StepDown { .. }, was_primary: true, .. } => {
                 let state = scene.state();
                 if let Some(group) = state.group(*group) {
                     let written = scene.fleet().offset(*server, scene.now());
@@ -74,31 +68,20 @@ impl Invariant for Coordinated {
                 }
                 Ok(())
             }
-            Fact::OrderSent {
-                group,
-                address,
-                order: Order::Promote,
-                term,
-                applied,
-                ..
-            } => match applied.group(*group).and_then(|group| coordinated(group)) {
-                Some(failover) => {
-                    let what = (*group, failover.epoch, failover.old_primary);
-                    self.ordered.insert(*address, what);
-                    if self.by_hand(scene, *group, failover, Some(*term)) {
-                        return Ok(());
+            Fact::OrderSent { group, address, order: Order::Promote, term, applied, .. } => {
+                match applied.group(*group).and_then(|group| coordinated(group)) {
+                    Some(failover) => {
+                        let what = (*group, failover.epoch, failover.old_primary);
+                        self.ordered.insert(*address, what);
+                        if self.by_hand(scene, *group, failover, Some(*term)) {
+                            return Ok(());
+                        }
+                        no_primary(scene, failover)
                     }
-                    no_primary(scene, failover)
+                    None => Ok(()),
                 }
-                None => Ok(()),
-            },
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                after,
-                ..
-            } => {
+            }
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, after, .. } => {
                 let (Command::CompletePromotion { group, .. } | Command::CompleteSplit { group, .. }) =
                     command.as_ref()
                 else {
@@ -124,10 +107,7 @@ impl Invariant for Coordinated {
 }
 
 fn coordinated(group: &Group) -> Option<&Failover> {
-    group
-        .failover
-        .as_ref()
-        .filter(|open| open.kind == FailoverKind::Coordinated)
+    group.failover.as_ref().filter(|open| open.kind == FailoverKind::Coordinated)
 }
 
 /// The process that was the primary, while it runs.

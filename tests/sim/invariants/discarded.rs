@@ -39,21 +39,10 @@ impl Invariant for Discarded {
                 }
                 Ok(())
             }
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                after,
-                ..
-            } => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, after, .. } => {
                 self.copies.extend(formers(before).difference(&formers(after)));
-                let Command::Planned {
-                    change:
-                        PlannedWorkChange::Members {
-                            change: MembersChange::Want(new),
-                            ..
-                        },
-                } = command.as_ref()
+                let Command::Planned { change: PlannedWorkChange::Members { change: MembersChange::Want(new), .. } } =
+                    command.as_ref()
                 else {
                     return Ok(());
                 };
@@ -65,13 +54,9 @@ impl Invariant for Discarded {
                 }
                 Ok(())
             }
-            Fact::VisitDone {
-                group,
-                server,
-                order: Order::ReplicaOf { primary, .. },
-                keys,
-                followed,
-            } if !is_nowhere(*primary) => {
+            Fact::VisitDone { group, server, order: Order::ReplicaOf { primary, .. }, keys, followed }
+                if !is_nowhere(*primary) =>
+            {
                 scene.judges(self.name());
                 let instance = &scene.fleet().servers[*server];
                 let source = scene.server_at(*primary);
@@ -82,10 +67,7 @@ impl Invariant for Discarded {
                 let is_copy = !self.copies.insert(instance.address) && followed.is_some() || follows_group;
                 let is_given_up = is_copy || self.checked.contains(&(instance.address, instance.run_id()));
                 if *keys > 0 && !is_its_own && !is_given_up {
-                    return Err(format!(
-                        "{} has {keys} keys, and is sent to copy group {group}",
-                        instance.name
-                    ));
+                    return Err(format!("{} has {keys} keys, and is sent to copy group {group}", instance.name));
                 }
                 Ok(())
             }

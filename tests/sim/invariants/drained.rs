@@ -21,26 +21,14 @@ impl Invariant for Drained {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                after,
-                ..
-            } => match command.as_ref() {
-                Command::Planned {
-                    change: PlannedWorkChange::Drain(new),
-                } if !new.partly => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, after, .. } => match command.as_ref() {
+                Command::Planned { change: PlannedWorkChange::Drain(new) } if !new.partly => {
                     scene.judges(self.name());
                     copies_are_left(scene, after, &new.hosts)
                 }
                 _ => Ok(()),
             },
-            Fact::PlannedMove {
-                group,
-                coordinated,
-                applied,
-                ..
-            } => {
+            Fact::PlannedMove { group, coordinated, applied, .. } => {
                 scene.judges(self.name());
                 let name = applied.group(*group).map(|group| &group.name);
                 // The end of a pause is judged by the wall clock of the leader.
@@ -61,9 +49,7 @@ impl Invariant for Drained {
         for (host, drain) in state.drains() {
             if let DrainStage::Ready { processes } = &drain.stage
                 && !processes.is_empty()
-                && processes
-                    .iter()
-                    .all(|(address, before)| is_back(scene, &state, *address, before.as_ref()))
+                && processes.iter().all(|(address, before)| is_back(scene, &state, *address, before.as_ref()))
             {
                 return Err(format!("{host} is back, and still drained"));
             }
@@ -77,10 +63,7 @@ fn copies_are_left(scene: &dyn Scene, state: &State, hosts: &BTreeSet<IpAddr>) -
     let groups: BTreeSet<_> = hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         let is_copy = |address: &Address| {
-            let synced = scene
-                .fleet()
-                .at(*address)
-                .is_some_and(|who| scene.fleet().in_sync_at(who) > 0);
+            let synced = scene.fleet().at(*address).is_some_and(|who| scene.fleet().in_sync_at(who) > 0);
             (synced || *address == group.primary) && !state.is_drained(address.ip)
         };
         if !group.members.keys().any(is_copy) {

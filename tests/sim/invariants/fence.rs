@@ -21,14 +21,7 @@ impl Invariant for Fence {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::OrderDone {
-            server,
-            term,
-            run_id,
-            order,
-            ..
-        } = fact
-        else {
+        let Fact::OrderDone { server, term, run_id, order, .. } = fact else {
             return Ok(());
         };
         scene.judges(self.name());
@@ -38,10 +31,7 @@ impl Invariant for Fence {
         }
         let newest = self.newest.entry((*server, instance.starts)).or_insert(*term);
         if *term < *newest {
-            return Err(format!(
-                "{} carried out {order} of term {term} after one of term {newest}",
-                instance.name
-            ));
+            return Err(format!("{} carried out {order} of term {term} after one of term {newest}", instance.name));
         }
         *newest = *term;
         Ok(())

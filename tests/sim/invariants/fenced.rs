@@ -40,12 +40,7 @@ impl Invariant for Fenced {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                after,
-                ..
-            } => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, after, .. } => {
                 if let Command::OpenFailover { group, kind, .. } = command.as_ref()
                     && let Some(group) = after.group(*group)
                 {
@@ -53,24 +48,13 @@ impl Invariant for Fenced {
                 }
                 Ok(())
             }
-            Fact::OrderSent {
-                group,
-                term,
-                order: Order::Pause { .. },
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { group, term, order: Order::Pause { .. }, applied, .. } => {
                 let epoch = applied.group(*group).map(|group| group.epoch);
                 let key = epoch.map(|epoch| (*group, epoch, *term));
                 self.paused.extend(key.map(|key| (key, Pause::UnderWay)));
                 Ok(())
             }
-            Fact::OrderDone {
-                group,
-                term,
-                order: Order::Pause { .. },
-                ..
-            } => {
+            Fact::OrderDone { group, term, order: Order::Pause { .. }, .. } => {
                 let state = scene.state();
                 let epoch = state.group(*group).map(|group| group.epoch);
                 let key = epoch.map(|epoch| (*group, epoch, *term));
@@ -79,23 +63,13 @@ impl Invariant for Fenced {
                 }
                 Ok(())
             }
-            Fact::OrderSent {
-                group,
-                term,
-                order: Order::Promote,
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { group, term, order: Order::Promote, applied, .. } => {
                 let Some(group) = applied.group(*group) else {
                     return Ok(());
                 };
                 let again = !self.ordered.insert((group.id, group.epoch, *term));
                 // Given again because its effect is unknown: too late to wait for anything.
-                if again {
-                    Ok(())
-                } else {
-                    self.ordered(scene, group, *term)
-                }
+                if again { Ok(()) } else { self.ordered(scene, group, *term) }
             }
             _ => Ok(()),
         }

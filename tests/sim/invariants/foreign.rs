@@ -51,18 +51,14 @@ impl Invariant for Foreign {
         if Exemption::Lookalike.applies(scene, !self.is_proven_unrelated(scene, group, who)) {
             return Ok(());
         }
-        Err(format!(
-            "{} is unrelated, and is ordered: {order}",
-            fleet.servers[who].name
-        ))
+        Err(format!("{} is unrelated, and is ordered: {order}", fleet.servers[who].name))
     }
 }
 
 impl Foreign {
     fn note(&mut self, scene: &dyn Scene) {
         let (fleet, state) = (scene.fleet(), scene.state());
-        self.listed
-            .retain(|who| state.group_at(fleet.servers[*who].address).is_some());
+        self.listed.retain(|who| state.group_at(fleet.servers[*who].address).is_some());
         for group in state.groups() {
             let members = group.members.keys().filter_map(|address| fleet.at(*address));
             for who in members.filter(|who| fleet.servers[*who].has_run) {

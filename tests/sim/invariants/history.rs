@@ -15,10 +15,7 @@ impl Invariant for Recorded {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Committed {
-            before, after, events, ..
-        } = fact
-        else {
+        let Fact::Committed { before, after, events, .. } = fact else {
             return Ok(());
         };
         if after.header().level < HISTORY_LEVEL {
@@ -41,9 +38,7 @@ impl Invariant for Recorded {
                 HistoryEvent::Changed(_) => false,
             });
             if !is_it {
-                return Err(format!(
-                    "{group} moved from {from} to {to}, and the history has {record:?}"
-                ));
+                return Err(format!("{group} moved from {from} to {to}, and the history has {record:?}"));
             }
         }
         Ok(())

@@ -25,11 +25,7 @@ pub(super) fn is_linked_to_outsider(scene: &dyn Scene, group: &Group, who: Index
         Replica::Up { from, .. } | Replica::Transfer { from } | Replica::Loading { from, .. } => Some(from),
         Replica::Down => None,
     };
-    let feeds_outsider = || {
-        servers
-            .iter()
-            .any(|other| source(other) == Some(who) && is_outsider(other))
-    };
+    let feeds_outsider = || servers.iter().any(|other| source(other) == Some(who) && is_outsider(other));
     source(&servers[who]).is_some_and(|from| is_outsider(&servers[from]))
         || servers[who].is_primary() && feeds_outsider()
 }

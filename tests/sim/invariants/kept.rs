@@ -21,16 +21,7 @@ impl Invariant for Kept {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         self.replaced.note(scene, fact);
-        let Fact::Opening {
-            node,
-            group,
-            kind: FailoverKind::Emptied,
-            candidate,
-            run_id,
-            applied,
-            ..
-        } = fact
-        else {
+        let Fact::Opening { node, group, kind: FailoverKind::Emptied, candidate, run_id, applied, .. } = fact else {
             return Ok(());
         };
         let (fleet, Some(group)) = (scene.fleet(), applied.group(*group)) else {

@@ -25,9 +25,7 @@ fn names(command: &Command, pool: &PoolName) -> bool {
 fn places(config: &PoolConfig) -> Vec<(String, String)> {
     let keys = (0..KEYS).map(|key| format!("key:{key}"));
     let servers = keys.filter_map(|key| config.server_of(key.as_bytes()));
-    servers
-        .map(|server| (server.name.to_string(), server.group.to_string()))
-        .collect()
+    servers.map(|server| (server.name.to_string(), server.group.to_string())).collect()
 }
 
 impl Invariant for Keys {
@@ -36,10 +34,7 @@ impl Invariant for Keys {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Committed {
-            command, before, after, ..
-        } = fact
-        else {
+        let Fact::Committed { command, before, after, .. } = fact else {
             return Ok(());
         };
         for pool in before.pools().filter(|pool| !names(command, &pool.name)) {

@@ -45,24 +45,12 @@ impl Invariant for LastCopy {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         self.replaced.note(scene, fact);
         match fact {
-            Fact::OrderSent {
-                group,
-                address,
-                order: Order::ReplicaOf { .. },
-                applied,
-                repeated: false,
-                ..
-            } => {
+            Fact::OrderSent { group, address, order: Order::ReplicaOf { .. }, applied, repeated: false, .. } => {
                 self.sent_at.insert(*address, scene.now());
                 let repaired = applied.group(*group).filter(|group| group.failover.is_none());
                 return repaired.map_or(Ok(()), |group| check_source(scene, group, *address, &self.promoted));
             }
-            Fact::OrderDone {
-                group,
-                server,
-                order: Order::ReplicaOf { primary, .. },
-                ..
-            } => {
+            Fact::OrderDone { group, server, order: Order::ReplicaOf { primary, .. }, .. } => {
                 let sent_at = self.sent_at.get(&scene.fleet().servers[*server].address);
                 let follow = Follow {
                     group: *group,
@@ -71,22 +59,15 @@ impl Invariant for LastCopy {
                 };
                 self.orders.insert(*server, follow);
             }
-            Fact::OrderDone {
-                server,
-                order: Order::Promote,
-                ..
-            } => _ = self.promoted.insert(scene.fleet().servers[*server].run_id()),
+            Fact::OrderDone { server, order: Order::Promote, .. } => {
+                _ = self.promoted.insert(scene.fleet().servers[*server].run_id())
+            }
             // Instances that join or leave are judged by `discarded`.
             Fact::VisitDone { server, .. } => _ = self.orders.remove(server),
             Fact::Committed { events, .. } => {
                 for event in events.iter() {
-                    if let (
-                        Some(group),
-                        EventKind::LostWrites {
-                            instance: InstanceRef::Replica { address, .. },
-                            ..
-                        },
-                    ) = (event.group, &event.kind)
+                    if let (Some(group), EventKind::LostWrites { instance: InstanceRef::Replica { address, .. }, .. }) =
+                        (event.group, &event.kind)
                     {
                         self.reported_at.insert(group, scene.now());
                         self.reported.extend(scene.server_at(*address).map(Server::run_id));
@@ -124,10 +105,7 @@ impl LastCopy {
             return;
         };
         scene.judges("a last copy is overwritten");
-        let is_reported = self
-            .reported_at
-            .get(&order.group)
-            .is_some_and(|at| *at >= lost.first.min(order.sent_at));
+        let is_reported = self.reported_at.get(&order.group).is_some_and(|at| *at >= lost.first.min(order.sent_at));
         let is_reported = self.reported.remove(&who.run_id()) || is_reported;
         if !is_reported && !Exemption::Race.applies(scene, !is_ordered) {
             let (from, to) = (scene.now() - lost.first, scene.now() - lost.last);
@@ -152,17 +130,11 @@ fn check_source(scene: &dyn Scene, group: &Group, address: Address, promoted: &B
         return Ok(());
     }
     if !source.running && is_known(source.stopped_at) {
-        return Err(format!(
-            "{} is sent to copy {}, which is dead",
-            server.name, source.name
-        ));
+        return Err(format!("{} is sent to copy {}, which is dead", server.name, source.name));
     }
     let was_promoted = source.was_in_sync || promoted.contains(&source.run_id());
     if source.running && is_known(source.started_at) && fleet.has_nothing(primary) && !was_promoted {
-        return Err(format!(
-            "{} is sent to copy {}, which is back empty",
-            server.name, source.name
-        ));
+        return Err(format!("{} is sent to copy {}, which is back empty", server.name, source.name));
     }
     Ok(())
 }

@@ -17,27 +17,16 @@ impl Invariant for Left {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command, before, after, ..
-            } => {
-                let by_plan = matches!(
-                    command.as_ref(),
-                    Command::Planned {
-                        change: PlannedWorkChange::Members { .. }
-                    }
-                );
+            Fact::Committed { command, before, after, .. } => {
+                let by_plan =
+                    matches!(command.as_ref(), Command::Planned { change: PlannedWorkChange::Members { .. } });
                 let is_back = |address: &&Address| !by_plan && after.group_at(**address).is_some();
                 match left(before).map(|(address, _)| address).find(is_back) {
                     Some(address) => Err(format!("{address} is a member again, by {command:?}")),
                     None => Ok(()),
                 }
             }
-            Fact::OrderSent {
-                address,
-                order,
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { address, order, applied, .. } => {
                 let mut left = left(applied).peekable();
                 if left.peek().is_some() {
                     scene.judges(self.name());
@@ -66,11 +55,7 @@ fn left(state: &State) -> impl Iterator<Item = (&Address, &FormerMember)> {
 
 /// It is a master, and can be recognised: by its process or by its data.
 fn serves(scene: &dyn Scene, address: Address, former: &FormerMember) -> bool {
-    let Some(who) = scene
-        .fleet()
-        .at(address)
-        .filter(|who| scene.fleet().servers[*who].alive())
-    else {
+    let Some(who) = scene.fleet().at(address).filter(|who| scene.fleet().servers[*who].alive()) else {
         return false;
     };
     let info = scene.fleet().read(who, scene.now());

@@ -18,19 +18,11 @@ impl Invariant for Maintenance {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                after,
-                ..
-            } => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, after, .. } => {
                 let Command::OpenFailover { group, kind, .. } = command.as_ref() else {
                     return Ok(());
                 };
-                let group = before
-                    .group(*group)
-                    .filter(|group| self.is_off(scene, group, after.header().now));
+                let group = before.group(*group).filter(|group| self.is_off(scene, group, after.header().now));
                 match (group, kind) {
                     (Some(group), FailoverKind::Automatic | FailoverKind::Emptied) => {
                         Err(format!("{}: {kind:?} was opened", group.name))
@@ -39,17 +31,8 @@ impl Invariant for Maintenance {
                 }
             }
             // What the leader had applied when it wrote. The end is judged by commits: no entry tells the time of a write.
-            Fact::OrderSent {
-                group,
-                address,
-                order: order @ Order::ReplicaOf { .. },
-                source,
-                applied,
-                ..
-            } => {
-                let group = applied
-                    .group(*group)
-                    .filter(|group| group.config.automatic == AutoFailover::Off);
+            Fact::OrderSent { group, address, order: order @ Order::ReplicaOf { .. }, source, applied, .. } => {
+                let group = applied.group(*group).filter(|group| group.config.automatic == AutoFailover::Off);
                 let Some(group) = group else { return Ok(()) };
                 scene.judges(self.name());
                 let leaves_keeper =

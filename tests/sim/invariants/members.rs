@@ -26,37 +26,23 @@ impl Invariant for Members {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                took_ms,
-                ..
-            } => match command.as_ref() {
-                Command::Planned {
-                    change: PlannedWorkChange::Members { group, change },
-                } => self.changed(scene, before, (*group, change), *took_ms),
-                _ => Ok(()),
-            },
-            Fact::VisitSent {
-                visit,
-                order: Order::ReplicaOf { primary, .. },
-                applied,
-            } if !is_nowhere(*primary) => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, took_ms, .. } => {
+                match command.as_ref() {
+                    Command::Planned { change: PlannedWorkChange::Members { group, change } } => {
+                        self.changed(scene, before, (*group, change), *took_ms)
+                    }
+                    _ => Ok(()),
+                }
+            }
+            Fact::VisitSent { visit, order: Order::ReplicaOf { primary, .. }, applied } if !is_nowhere(*primary) => {
                 let group = applied.group(visit.group);
                 if group.is_none_or(|group| group.failover.is_some()) {
                     return Err(format!("{} is sent to copy during a failover", visit.address));
                 }
                 // The end of a pause is judged by the wall clock of the leader.
-                let is_off = matches!(
-                    applied.header().planned_work,
-                    PlannedWorkMode::Off | PlannedWorkMode::Paused
-                );
+                let is_off = matches!(applied.header().planned_work, PlannedWorkMode::Off | PlannedWorkMode::Paused);
                 if is_off {
-                    return Err(format!(
-                        "{} is sent to copy while planned work is paused",
-                        visit.address
-                    ));
+                    return Err(format!("{} is sent to copy while planned work is paused", visit.address));
                 }
                 Ok(())
             }

@@ -24,14 +24,7 @@ impl Invariant for MostHistory {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Committed {
-            command,
-            before,
-            after,
-            took_ms,
-            ..
-        } = fact
-        else {
+        let Fact::Committed { command, before, after, took_ms, .. } = fact else {
             return Ok(());
         };
         let Command::Learn { group, .. } = &**command else {
@@ -47,10 +40,7 @@ impl Invariant for MostHistory {
         let primary = scene.fleet().at(after.primary).filter(|_| is_restarted && decides);
         match (primary, leader(scene)) {
             (Some(primary), Some(id)) => {
-                let leader = Leader {
-                    id,
-                    decided_at: scene.now() - took_ms,
-                };
+                let leader = Leader { id, decided_at: scene.now() - took_ms };
                 settled_on(scene, &leader, after, primary)
             }
             _ => Ok(()),

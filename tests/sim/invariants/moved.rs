@@ -16,13 +16,7 @@ impl Invariant for Moved {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Committed {
-            command,
-            outcome: CommandOutcome::Done { .. },
-            before,
-            ..
-        } = fact
-        else {
+        let Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, .. } = fact else {
             return Ok(());
         };
         let Some((id, on)) = planned(command) else {

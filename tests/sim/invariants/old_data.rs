@@ -23,11 +23,7 @@ pub(super) fn stale_after_ms(group: &Group) -> u64 {
 /// Returns when the primary last replied to this node, or when it fell silent for a quorum, if that was earlier.
 fn heard_at(scene: &dyn Scene, node: NodeId, group: &Group) -> Option<u64> {
     let pong_at = |node| scene.received(node, group.id, group.primary).pong_at;
-    let mut all = Vec::from_iter(
-        nodes(scene)
-            .filter(|node| node.running)
-            .filter_map(|node| pong_at(node.id)),
-    );
+    let mut all = Vec::from_iter(nodes(scene).filter(|node| node.running).filter_map(|node| pong_at(node.id)));
     all.sort_unstable();
     let quorum_at = all.get(group.config.quorum as usize - 1);
     pong_at(node).map(|own| quorum_at.map_or(own, |at| own.min(*at)))
@@ -48,9 +44,7 @@ pub(super) fn known_gap_ms(scene: &dyn Scene, node: NodeId, group: &Group, repli
     };
     let (first, last) = (since, until);
     let interrupted_ms = fleet.interrupted_ms(primary, Span { first, last });
-    until
-        .checked_sub(since + interrupted_ms)
-        .filter(|_| !replica.is_primary())
+    until.checked_sub(since + interrupted_ms).filter(|_| !replica.is_primary())
 }
 
 #[derive(Default)]
@@ -62,16 +56,7 @@ impl Invariant for OldData {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Opening {
-            node,
-            group,
-            kind,
-            candidate,
-            run_id,
-            applied,
-            ..
-        } = fact
-        else {
+        let Fact::Opening { node, group, kind, candidate, run_id, applied, .. } = fact else {
             return Ok(());
         };
         let fleet = scene.fleet();
@@ -96,18 +81,13 @@ impl Invariant for OldData {
         scene.judges("a failover waits for a known gap");
         let heard_at = heard_at(scene, *node, group).unwrap_or_default();
         let since = missed.last.min(heard_at).max(server.started_at);
-        let (waited_ms, due_ms) = (
-            scene.now() - since,
-            gap_ms.min(group.config.accept_loss_after_ms.unwrap_or(u64::MAX)),
-        );
+        let (waited_ms, due_ms) =
+            (scene.now() - since, gap_ms.min(group.config.accept_loss_after_ms.unwrap_or(u64::MAX)));
         let has_changed =
             !server.running || server.run_id() != *run_id || matches!(server.replica, Replica::Loading { .. });
         if waited_ms >= due_ms || Exemption::Race.applies(scene, has_changed) {
             return Ok(());
         }
-        Err(format!(
-            "{} is chosen after {waited_ms} ms, and lacks the writes of {gap_ms} ms",
-            server.name
-        ))
+        Err(format!("{} is chosen after {waited_ms} ms, and lacks the writes of {gap_ms} ms", server.name))
     }
 }

@@ -29,15 +29,9 @@ impl Invariant for OneCandidate {
             let Some(failover) = &group.failover else { continue };
             scene.judges(self.name());
             let candidate = (failover.candidate, failover.candidate_run_id.clone());
-            let first = self
-                .candidates
-                .entry((group.id, failover.epoch))
-                .or_insert_with(|| candidate.clone());
+            let first = self.candidates.entry((group.id, failover.epoch)).or_insert_with(|| candidate.clone());
             if *first != candidate {
-                return Err(format!(
-                    "{} epoch {}: {first:?}, then {candidate:?}",
-                    group.name, failover.epoch
-                ));
+                return Err(format!("{} epoch {}: {first:?}, then {candidate:?}", group.name, failover.epoch));
             }
         }
         Ok(())

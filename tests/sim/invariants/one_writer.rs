@@ -36,11 +36,7 @@ impl Succession {
         let (group, fleet) = (the_group(&scene.state()), scene.fleet());
         let has_changed = std::mem::replace(&mut self.wanted, group.config.confirming_replicas) != self.wanted;
         self.is_last_promised &= !has_changed;
-        if let Fact::Committed {
-            command,
-            outcome: CommandOutcome::Done { .. },
-            ..
-        } = fact
+        if let Fact::Committed { command, outcome: CommandOutcome::Done { .. }, .. } = fact
             && let Command::OpenFailover { .. } | Command::Adopt { .. } = command.as_ref()
         {
             self.is_last_promised = self.wanted > 0;
@@ -92,13 +88,7 @@ pub(super) struct OneWriter {
 impl OneWriter {
     fn note_promotions(&mut self, scene: &dyn Scene, fact: &Fact, have_promises_ended: bool) {
         let fleet = scene.fleet();
-        if let Fact::OrderDone {
-            server,
-            run_id,
-            order: Order::Promote,
-            ..
-        } = fact
-        {
+        if let Fact::OrderDone { server, run_id, order: Order::Promote, .. } = fact {
             let is_promised = self.succession.is_last_promised;
             self.unnamed.extend(is_promised.then(|| (*server, run_id.clone())));
         }
@@ -113,11 +103,7 @@ impl OneWriter {
     /// Fails if a client that connects directly could write to an unnamed candidate while the primary accepts writes.
     fn check_unnamed(&self, scene: &dyn Scene, primary: Index) -> Result<(), String> {
         let fleet = scene.fleet();
-        match self
-            .unnamed
-            .keys()
-            .find(|who| !fleet.lacks_replicas(**who, scene.now()))
-        {
+        match self.unnamed.keys().find(|who| !fleet.lacks_replicas(**who, scene.now())) {
             None => Ok(()),
             Some(who) => Err(format!(
                 "{} was promoted in vain, and would accept a write beside {}",
@@ -145,10 +131,7 @@ impl Invariant for OneWriter {
         }
         // A former primary that is being promoted again is a successor.
         let (group, address) = (the_group(&scene.state()), scene.fleet().servers[server].address);
-        let is_candidate = group
-            .failover
-            .as_ref()
-            .is_some_and(|failover| failover.candidate == address);
+        let is_candidate = group.failover.as_ref().is_some_and(|failover| failover.candidate == address);
         if is_candidate && group.primary != address && !scene.server_at(group.primary).is_some_and(Server::is_primary) {
             return Ok(());
         }
@@ -158,18 +141,11 @@ impl Invariant for OneWriter {
             }
             return self.check_unnamed(scene, server);
         }
-        match self
-            .writer
-            .filter(|writer| *writer != server && self.succession.is_promised(server))
-        {
+        match self.writer.filter(|writer| *writer != server && self.succession.is_promised(server)) {
             None => Ok(()),
             Some(writer) => {
                 let name = |who: Index| &scene.fleet().servers[who].name;
-                Err(format!(
-                    "{} accepts a write after its successor {} has",
-                    name(server),
-                    name(writer)
-                ))
+                Err(format!("{} accepts a write after its successor {} has", name(server), name(writer)))
             }
         }
     }

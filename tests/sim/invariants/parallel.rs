@@ -31,13 +31,7 @@ impl Invariant for Parallel {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        if let Fact::OrderDone {
-            group,
-            server,
-            order: Order::ReplicaOf { primary, .. },
-            ..
-        } = fact
-        {
+        if let Fact::OrderDone { group, server, order: Order::ReplicaOf { primary, .. }, .. } = fact {
             let instance = &scene.fleet().servers[*server];
             if instance.follows == Some(*primary) {
                 let (.., turned) = self.turned.entry(*group).or_default();
@@ -78,9 +72,7 @@ impl Invariant for Parallel {
         // A new process may be an unrelated server, which is not waited for.
         let left_alone = |address: &Address| {
             let known = group.members.get(address).and_then(|member| member.run_id.clone());
-            scene
-                .server_at(*address)
-                .is_none_or(|server| server.is_stranger || known != Some(server.run_id()))
+            scene.server_at(*address).is_none_or(|server| server.is_stranger || known != Some(server.run_id()))
         };
         let copying = |(address, at): (&Address, &u64)| {
             let server = scene.server_at(*address);

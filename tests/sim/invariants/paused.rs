@@ -53,13 +53,7 @@ impl Invariant for Paused {
                     _ => Ok(()),
                 }
             }
-            Fact::OrderDone {
-                group,
-                server,
-                term,
-                order: Order::Pause { .. } | Order::Yield { .. },
-                ..
-            } => {
+            Fact::OrderDone { group, server, term, order: Order::Pause { .. } | Order::Yield { .. }, .. } => {
                 let address = scene.fleet().servers[*server].address;
                 if let Some(group) = scene.state().group(*group) {
                     let key = (address, group.id, group.epoch, *term);

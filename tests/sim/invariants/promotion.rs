@@ -27,17 +27,12 @@ impl Invariant for Promotion {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         self.replaced.note(scene, fact);
         match fact {
-            Fact::Committed {
-                command, after, before, ..
-            } => {
+            Fact::Committed { command, after, before, .. } => {
                 for group in after.groups() {
-                    if let Some(failover) = group
-                        .failover
-                        .as_ref()
-                        .filter(|failover| failover.stage == FailoverStage::Promote)
+                    if let Some(failover) =
+                        group.failover.as_ref().filter(|failover| failover.stage == FailoverStage::Promote)
                     {
-                        self.decided
-                            .insert((group.id, failover.candidate, failover.candidate_run_id.clone()));
+                        self.decided.insert((group.id, failover.candidate, failover.candidate_run_id.clone()));
                         let twin = failover.twin.iter();
                         let twin = twin.map(|twin| (group.id, twin.address, twin.run_id.clone()));
                         self.decided.extend(twin);
@@ -45,14 +40,7 @@ impl Invariant for Promotion {
                 }
                 self.completed(scene, command, before, after)
             }
-            Fact::OrderSent {
-                group,
-                address,
-                run_id,
-                order: Order::Promote,
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { group, address, run_id, order: Order::Promote, applied, .. } => {
                 // Not only once: a candidate that was given up is left alone.
                 let open = applied.group(*group).and_then(|group| group.failover.as_ref());
                 let decided = open.is_some_and(|open| {
@@ -66,14 +54,7 @@ impl Invariant for Promotion {
                     Err(format!("{address} is ordered to be a primary, which nobody decided"))
                 }
             }
-            Fact::OrderDone {
-                group,
-                server,
-                order: Order::Promote,
-                keys,
-                was_primary,
-                ..
-            } => {
+            Fact::OrderDone { group, server, order: Order::Promote, keys, was_primary, .. } => {
                 scene.judges(self.name());
                 self.carried_out(scene, *group, *server, *keys, *was_primary)
             }
@@ -107,19 +88,12 @@ impl Promotion {
                 primary.is_none_or(|primary| fleet.origin_of_data(who) != fleet.origin_of_data(primary));
             is_candidate && is_member && is_from_before && fleet.keys(who) > 0 && !fleet.has_only_deleted_keys(who)
         };
-        let other = fleet
-            .servers
-            .iter()
-            .enumerate()
-            .find(|other| is_unwritten && has_keys(*other));
+        let other = fleet.servers.iter().enumerate().find(|other| is_unwritten && has_keys(*other));
         let promoted = instance.is_primary() && !was_primary;
         if let Some((_, other)) =
             other.filter(|_| keys == 0 && promoted && self.replaced.known_to_be_lost(scene, server))
         {
-            return Err(format!(
-                "{} has no data and was promoted, while {} has keys",
-                instance.name, other.name
-            ));
+            return Err(format!("{} has no data and was promoted, while {} has keys", instance.name, other.name));
         }
         Ok(())
     }
@@ -146,9 +120,7 @@ impl Promotion {
         let Some(instance) = instance else {
             return Err(format!("{to} is nobody"));
         };
-        let recorded = after
-            .group(*group)
-            .and_then(|group| group.primary_member()?.run_id.clone());
+        let recorded = after.group(*group).and_then(|group| group.primary_member()?.run_id.clone());
         let same = recorded.as_ref() == Some(&instance.run_id());
         if same && instance.running && !instance.is_primary() && instance.ordered_to_follow_at.is_some() {
             return Ok(());

@@ -15,11 +15,7 @@ impl Invariant for Proxies {
     fn check(&mut self, _: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::ProxyEnded { name, cause: None, why } => Err(format!("{name} aborted: {why}")),
-            Fact::ProxyEnded {
-                name,
-                cause: Some(Cause::Sent),
-                why,
-            } => Err(format!("{name} hung up: {why}")),
+            Fact::ProxyEnded { name, cause: Some(Cause::Sent), why } => Err(format!("{name} hung up: {why}")),
             _ => Ok(()),
         }
     }

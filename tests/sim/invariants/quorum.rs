@@ -27,15 +27,7 @@ impl Invariant for Quorum {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Opening {
-            node: leader,
-            group,
-            kind: FailoverKind::Automatic,
-            votes,
-            applied,
-            ..
-        } = fact
-        else {
+        let Fact::Opening { node: leader, group, kind: FailoverKind::Automatic, votes, applied, .. } = fact else {
             return Ok(());
         };
         let Some(group) = applied.group(*group) else {
@@ -47,11 +39,7 @@ impl Invariant for Quorum {
         // Where operators have given the region up, a majority is enough: more nodes may be lost.
         let is_taken_over = applied.taken_over_by(group.primary, applied.header().now).is_some();
         let majority = applied.electorate().count() as u32 / 2 + 1;
-        let needed = if is_taken_over {
-            group.config.quorum.min(majority)
-        } else {
-            group.config.quorum
-        };
+        let needed = if is_taken_over { group.config.quorum.min(majority) } else { group.config.quorum };
         if *votes < needed {
             return Err(format!("{}: {votes} votes of {needed}", group.name));
         }
@@ -59,10 +47,7 @@ impl Invariant for Quorum {
         let leader_paused_ms = scene.node(*leader).paused_ms;
         scene.judges(self.name());
         let has_ended = has_ended(scene, group);
-        if scene
-            .server_at(group.primary)
-            .is_some_and(|server| has_ended && server.loading(scene.now()))
-        {
+        if scene.server_at(group.primary).is_some_and(|server| has_ended && server.loading(scene.now())) {
             scene.judges(LOADING_PRIMARY_REPLACED);
         }
         let lately = |node: &NodeScene| {
@@ -95,10 +80,7 @@ impl Invariant for Quorum {
             same && settled && heard && !lately(node) && seen.is_some_and(fresh)
         };
         let electorate: Vec<_> = applied.electorate().collect();
-        let up = nodes(scene)
-            .filter(|node| electorate.contains(&node.id))
-            .filter(up)
-            .count();
+        let up = nodes(scene).filter(|node| electorate.contains(&node.id)).filter(up).count();
         if up * 2 > electorate.len() {
             return Err(format!("{}: {up} nodes see its primary up", group.name));
         }
@@ -117,9 +99,7 @@ fn has_ended(scene: &dyn Scene, group: &Group) -> bool {
 fn has_noticed_end(scene: &dyn Scene, node: NodeId, group: &Group) -> bool {
     let recorded = group.primary_member().and_then(|member| member.run_id.as_ref());
     let connected_at = scene.received(node, group.id, group.primary).connected_at;
-    let next = scene
-        .server_at(group.primary)
-        .filter(|server| Some(&server.run_id()) != recorded);
+    let next = scene.server_at(group.primary).filter(|server| Some(&server.run_id()) != recorded);
     if next.is_some_and(|next| connected_at >= Some(next.started_at)) {
         return true;
     }
@@ -132,10 +112,7 @@ fn has_noticed_end(scene: &dyn Scene, node: NodeId, group: &Group) -> bool {
 /// The primary is a replica, or said so when the leader asked last: it may be a primary again by the decision of another
 /// leader, whose commands this one has not heard of yet.
 fn says_replica(scene: &dyn Scene, leader: NodeId, group: &Group) -> bool {
-    if scene
-        .server_at(group.primary)
-        .is_some_and(|server| !server.is_primary())
-    {
+    if scene.server_at(group.primary).is_some_and(|server| !server.is_primary()) {
         return true;
     }
     let info = scene.received(leader, group.id, group.primary).info;

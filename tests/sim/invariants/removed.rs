@@ -38,21 +38,10 @@ impl Invariant for Removed {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command,
-                outcome,
-                before,
-                after,
-                events,
-                ..
-            } => {
+            Fact::Committed { command, outcome, before, after, events, .. } => {
                 for id in before.groups().map(|group| group.id) {
                     if after.group(id).is_none() {
-                        let gone = Gone {
-                            at: scene.now(),
-                            revision: after.revision(),
-                            told: false,
-                        };
+                        let gone = Gone { at: scene.now(), revision: after.revision(), told: false };
                         self.gone.insert(id, gone);
                     }
                 }
@@ -73,32 +62,20 @@ impl Invariant for Removed {
                 }
                 Ok(())
             }
-            Fact::Acknowledged {
-                reply: WriteReply::Outcome { revision, .. },
-                ..
-            } => {
+            Fact::Acknowledged { reply: WriteReply::Outcome { revision, .. }, .. } => {
                 for gone in self.gone.values_mut() {
                     gone.told |= gone.revision <= *revision;
                 }
                 Ok(())
             }
-            Fact::OrderSent {
-                node,
-                group,
-                address,
-                order,
-                applied,
-                ..
-            } => {
+            Fact::OrderSent { node, group, address, order, applied, .. } => {
                 if !self.gone.is_empty() {
                     scene.judges(self.name());
                 }
                 let applying = scene.node(*node).applying;
                 let late = |gone: &Gone| gone.told || (!applying && scene.now() - gone.at > APPLIED_MS);
                 if applied.group(*group).is_none() || self.gone.get(group).is_some_and(late) {
-                    return Err(format!(
-                        "node {node} orders {address} ({order}) of group {group}, which is gone"
-                    ));
+                    return Err(format!("node {node} orders {address} ({order}) of group {group}, which is gone"));
                 }
                 Ok(())
             }

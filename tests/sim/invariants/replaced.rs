@@ -40,20 +40,10 @@ impl Replaced {
                     self.lost.insert(overwritten.who);
                 }
             }
-            Fact::OrderSent {
-                node,
-                group,
-                address,
-                order: Order::Promote,
-                ..
-            } => {
+            Fact::OrderSent { node, group, address, order: Order::Promote, .. } => {
                 let at = scene.now();
                 let info = scene.received(*node, *group, *address).info.map(|(_, info)| info);
-                let ordered = Ordered {
-                    at,
-                    stood_still_ms: scene.node(*node).just_paused_ms,
-                    info,
-                };
+                let ordered = Ordered { at, stood_still_ms: scene.node(*node).just_paused_ms, info };
                 self.ordered.insert(*address, ordered);
             }
             _ => {}

@@ -34,10 +34,7 @@ impl Invariant for SameState {
         if state.all_records() == scene.state().all_records() {
             Ok(())
         } else {
-            Err(format!(
-                "it differs, restored at entry {stored_at} of {}",
-                entries.len()
-            ))
+            Err(format!("it differs, restored at entry {stored_at} of {}", entries.len()))
         }
     }
 }

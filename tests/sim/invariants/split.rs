@@ -49,24 +49,14 @@ impl Invariant for Split {
                 Ok(())
             }
             Fact::KeyDeleted { group, server, key } => self.key_deleted(scene, *group, *server, *key),
-            Fact::Committed {
-                command,
-                outcome: CommandOutcome::Done { .. },
-                before,
-                after,
-                ..
-            } => {
+            Fact::Committed { command, outcome: CommandOutcome::Done { .. }, before, after, .. } => {
                 if let Command::OpenSplit { group, .. } = &**command
                     && let Some(primary) = after.group(*group).and_then(|group| scene.fleet().at(group.primary))
                 {
                     self.parting.insert(primary, scene.fleet().servers[primary].starts);
                 }
                 if let Command::Planned {
-                    change:
-                        PlannedWorkChange::Split {
-                            change: SplitChange::Followed { .. },
-                            ..
-                        },
+                    change: PlannedWorkChange::Split { change: SplitChange::Followed { .. }, .. },
                 } = &**command
                 {
                     followed(scene, before)?;
@@ -125,20 +115,14 @@ impl Split {
         // Who makes it a primary by hand loses what it accepts.
         let waits = waits && self.parting.get(&server) == Some(&instance.starts) && !instance.promoted_by_hand;
         if waits || others.any(|group| group.primary == instance.address) {
-            return Err(format!(
-                "{} accepts a write of {}, which {owner} has",
-                instance.name, KEYS[key]
-            ));
+            return Err(format!("{} accepts a write of {}, which {owner} has", instance.name, KEYS[key]));
         }
         Ok(())
     }
 
     fn key_deleted(&self, scene: &dyn Scene, group: GroupId, server: Index, key: usize) -> Result<(), String> {
         let state = scene.state();
-        let name = state
-            .group(group)
-            .map(|group| group.name.to_string())
-            .unwrap_or_default();
+        let name = state.group(group).map(|group| group.name.to_string()).unwrap_or_default();
         let address = scene.fleet().servers[server].address;
         if owner(&state, key).is_none_or(|(owner, _)| owner == name) {
             return Err(format!("{name} deletes {}, which is its own", KEYS[key]));
@@ -213,10 +197,7 @@ impl Split {
         {
             return Ok(());
         }
-        Err(format!(
-            "{primary} of {owner} has {found:?} of {}, and {} was acknowledged",
-            KEYS[key], written.value
-        ))
+        Err(format!("{primary} of {owner} has {found:?} of {}, and {} was acknowledged", KEYS[key], written.value))
     }
 }
 

@@ -23,9 +23,7 @@ impl Invariant for Started {
         };
         let (fleet, state) = (scene.fleet(), scene.state());
         let own = &fleet.servers[*server];
-        let group = state
-            .groups()
-            .find(|group| fleet.member(group, group.primary) == Some(*server));
+        let group = state.groups().find(|group| fleet.member(group, group.primary) == Some(*server));
         let Some(group) = group else {
             return Err(format!("{} is started as a second primary", own.name));
         };
@@ -50,9 +48,7 @@ impl Invariant for Started {
                 received.is_answering && received.info.as_ref().is_some_and(is_fresh)
             })
         };
-        let replicas = group
-            .replicas()
-            .filter_map(|(address, _)| fleet.member(group, *address));
+        let replicas = group.replicas().filter_map(|(address, _)| fleet.member(group, *address));
         let mut better = replicas.filter(has_more).map(|who| &fleet.servers[who]);
         match better.find(|replica| !Exemption::Race.applies(scene, !is_heard(replica))) {
             Some(replica) => Err(format!("{} is started, and {} has more", own.name, replica.name)),
@@ -62,18 +58,10 @@ impl Invariant for Started {
 
     fn well(&self, scene: &dyn Scene) -> Result<(), String> {
         let fleet = scene.fleet();
-        for (who, server) in fleet
-            .servers
-            .iter()
-            .enumerate()
-            .filter(|(_, server)| server.asks_since.is_some())
-        {
+        for (who, server) in fleet.servers.iter().enumerate().filter(|(_, server)| server.asks_since.is_some()) {
             let is_other_holder = |(other, its): (Index, &Server)| other != who && its.running && fleet.keys(other) > 0;
             let has_only_keys = server.offset == 0 && fleet.servers.iter().enumerate().any(is_other_holder);
-            let is_primary = scene
-                .state()
-                .groups()
-                .any(|group| fleet.member(group, group.primary) == Some(who));
+            let is_primary = scene.state().groups().any(|group| fleet.member(group, group.primary) == Some(who));
             if !Exemption::OperatorsCase.applies(scene, is_primary && has_only_keys) {
                 return Err(format!("{} is not started", server.name));
             }

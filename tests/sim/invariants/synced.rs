@@ -40,14 +40,7 @@ impl Invariant for Synced {
                 }
                 Ok(())
             }
-            Fact::OrderDone {
-                group,
-                server,
-                order: Order::Promote,
-                was_primary: false,
-                keys: 1..,
-                ..
-            } => {
+            Fact::OrderDone { group, server, order: Order::Promote, was_primary: false, keys: 1.., .. } => {
                 scene.judges(self.name());
                 let instance = &fleet.servers[*server];
                 let origins = self.origins.get(group);
@@ -63,10 +56,7 @@ impl Invariant for Synced {
                 if !Exemption::Lookalike.applies(scene, looks_alike)
                     && !Exemption::Race.applies(scene, self.replaced.too_late_to_know(scene, *server))
                 {
-                    return Err(format!(
-                        "{} has other data than the group and was promoted",
-                        instance.name
-                    ));
+                    return Err(format!("{} has other data than the group and was promoted", instance.name));
                 }
                 Ok(())
             }

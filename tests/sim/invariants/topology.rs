@@ -23,26 +23,15 @@ impl Documents {
         let document: Topology = serde_json::from_slice(&state.topology_document(pool)).unwrap();
         let (name, version) = (&pool.name, pool.version);
         if document.version != version {
-            return Err(format!(
-                "pool {name} has version {version}, and its document {}",
-                document.version
-            ));
+            return Err(format!("pool {name} has version {version}, and its document {}", document.version));
         }
         // Which replicas serve reads has a version of its own.
-        let document = Topology {
-            reads: None,
-            ..document
-        };
-        let known = self
-            .known
-            .entry((name.clone(), version))
-            .or_insert_with(|| document.clone());
+        let document = Topology { reads: None, ..document };
+        let known = self.known.entry((name.clone(), version)).or_insert_with(|| document.clone());
         if *known == document {
             Ok(())
         } else {
-            Err(format!(
-                "pool {name} has two documents of version {version}: {known:?} and {document:?}"
-            ))
+            Err(format!("pool {name} has two documents of version {version}: {known:?} and {document:?}"))
         }
     }
 }
@@ -60,10 +49,7 @@ impl Invariant for Documents {
             scene.judges(self.name());
             let last = self.committed.insert(pool.name.clone(), pool.version);
             if last.is_some_and(|last| last > pool.version) {
-                return Err(format!(
-                    "pool {} went back from {last:?} to {}",
-                    pool.name, pool.version
-                ));
+                return Err(format!("pool {} went back from {last:?} to {}", pool.name, pool.version));
             }
             self.read(after, pool)?;
         }

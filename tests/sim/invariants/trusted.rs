@@ -22,9 +22,7 @@ impl Invariant for Trusted {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
-            Fact::Committed {
-                command, before, after, ..
-            } => {
+            Fact::Committed { command, before, after, .. } => {
                 if let Command::Learn { group, members, .. } = &**command {
                     quarantined(before, after, *group, members.keys())?;
                 }
@@ -43,15 +41,7 @@ impl Invariant for Trusted {
                 Ok(())
             }
             // The bare form was decided with the first one.
-            Fact::OrderSent {
-                group,
-                address,
-                run_id,
-                order,
-                applied,
-                repeated: false,
-                ..
-            } => {
+            Fact::OrderSent { group, address, run_id, order, applied, repeated: false, .. } => {
                 let strict = applied.group(*group).filter(|group| is_strict(group));
                 let Some(group) = strict.filter(|group| !is_vouched_for(group, *address)) else {
                     return Ok(());
@@ -60,10 +50,7 @@ impl Invariant for Trusted {
                 if self.processes.contains(&(group.id, *address, run_id.clone())) {
                     return Ok(());
                 }
-                Err(format!(
-                    "{}: {address} is ordered to {order}, as a process that nobody vouched for",
-                    group.name
-                ))
+                Err(format!("{}: {address} is ordered to {order}, as a process that nobody vouched for", group.name))
             }
             _ => Ok(()),
         }
@@ -87,10 +74,7 @@ impl Trusted {
             if let Some(old) = old.filter(|old| is_strict(old) && !is_first_primary(old)) {
                 scene.judges(self.name());
                 if !self.processes.contains(&process) {
-                    return Err(format!(
-                        "{}: a process at {address} is recorded that nobody vouched for",
-                        old.name
-                    ));
+                    return Err(format!("{}: a process at {address} is recorded that nobody vouched for", old.name));
                 }
             }
             self.processes.insert(process);
@@ -118,10 +102,7 @@ fn quarantined<'a>(
     let (Some(before), Some(after)) = (before.group(id), after.group(id)) else {
         return Ok(());
     };
-    let record = |member: &Member| Member {
-        quarantine: None,
-        ..member.clone()
-    };
+    let record = |member: &Member| Member { quarantine: None, ..member.clone() };
     learnt.try_for_each(|address| {
         let Some(member) = after.members.get(address).filter(|member| member.quarantine.is_some()) else {
             return Ok(());
@@ -130,9 +111,6 @@ fn quarantined<'a>(
         if record(&known) == record(member) {
             return Ok(());
         }
-        Err(format!(
-            "{}: {address} is quarantined, and recorded: {member:?}",
-            after.name
-        ))
+        Err(format!("{}: {address} is quarantined, and recorded: {member:?}", after.name))
     })
 }

@@ -32,19 +32,15 @@ impl Invariant for Well {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         if let Fact::Committed { before, after, .. } = fact {
             let fleet = scene.fleet();
-            let primaries = after
-                .groups()
-                .filter_map(|group| Some((group.id, fleet.member(group, group.primary)?)));
+            let primaries = after.groups().filter_map(|group| Some((group.id, fleet.member(group, group.primary)?)));
             let serving = primaries.filter(|(_, who)| fleet.servers[*who].serves(scene.now()));
-            self.served
-                .extend(serving.map(|(group, who)| (group, fleet.origin_of_data(who))));
+            self.served.extend(serving.map(|(group, who)| (group, fleet.origin_of_data(who))));
             scene.judges(self.name());
             for group in after.groups() {
                 let known = before.group(group.id);
                 let is_new = |address: &&Address| known.is_none_or(|known| !known.members.contains_key(address));
                 let new = group.members.keys().filter(is_new);
-                self.listed_at
-                    .extend(new.map(|address| ((group.id, *address), scene.now())));
+                self.listed_at.extend(new.map(|address| ((group.id, *address), scene.now())));
             }
         }
         Ok(())
@@ -65,14 +61,8 @@ impl Invariant for Well {
             group.config.mode != GroupMode::Observe && group.config.automatic != AutoFailover::Off
         };
         // `whole` has the stricter rule for groups with `confirming-replicas`.
-        let mut groups = state
-            .groups()
-            .filter(is_managed)
-            .filter(|group| !group.manages_minimum());
-        groups.try_for_each(|group| {
-            self.group_is_well(scene, group)
-                .map_err(|why| format!("{}: {why}", group.name))
-        })
+        let mut groups = state.groups().filter(is_managed).filter(|group| !group.manages_minimum());
+        groups.try_for_each(|group| self.group_is_well(scene, group).map_err(|why| format!("{}: {why}", group.name)))
     }
 }
 
@@ -113,14 +103,9 @@ impl Well {
             return match self.successor(scene, group, primary) {
                 None => Ok(()),
                 Some(who) => {
-                    let (successor, why) = (
-                        &fleet.servers[who].name,
-                        group.abort.as_ref().map(|abort| &abort.replicas),
-                    );
-                    Err(format!(
-                        "{} is no primary, and {successor} could be one; passed over: {why:?}",
-                        instance.name
-                    ))
+                    let (successor, why) =
+                        (&fleet.servers[who].name, group.abort.as_ref().map(|abort| &abort.replicas));
+                    Err(format!("{} is no primary, and {successor} could be one; passed over: {why:?}", instance.name))
                 }
             };
         }
@@ -149,10 +134,7 @@ impl Well {
         }
         // A primary that has copied an unrelated server passes on data that is not the group's.
         let is_foreign = lost.was_overwritten
-            && self
-                .served
-                .get(&group.id)
-                .is_some_and(|served| *served != fleet.origin_of_data(primary));
+            && self.served.get(&group.id).is_some_and(|served| *served != fleet.origin_of_data(primary));
         let is_copy = |who: Index| {
             fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who) && !is_foreign
         };

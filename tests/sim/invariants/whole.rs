@@ -27,12 +27,7 @@ impl Invariant for Whole {
 
     fn well(&self, scene: &dyn Scene) -> Result<(), String> {
         let (group, fleet) = (the_group(&scene.state()), scene.fleet());
-        let fail = |what: String| {
-            Err(format!(
-                "{what}; status: {}",
-                scene.complaint(&group).unwrap_or_default()
-            ))
-        };
+        let fail = |what: String| Err(format!("{what}; status: {}", scene.complaint(&group).unwrap_or_default()));
         let has_setting = group.config.confirming_replicas > 0;
         let primary = fleet.member(&group, group.primary).filter(|who| {
             let server = &fleet.servers[*who];
@@ -40,25 +35,14 @@ impl Invariant for Whole {
         });
         let is_settled = group.failover.is_none() && group.outage.is_none() && !group.unproven;
         let Some(primary) = primary.filter(|_| is_settled) else {
-            return if has_setting {
-                fail("the group has no primary".to_owned())
-            } else {
-                Ok(())
-            };
+            return if has_setting { fail("the group has no primary".to_owned()) } else { Ok(()) };
         };
         let replicas = Vec::from_iter(fleet.streaming_from(primary));
-        for who in group
-            .members
-            .keys()
-            .filter_map(|address| fleet.member(&group, *address))
-        {
+        for who in group.members.keys().filter_map(|address| fleet.member(&group, *address)) {
             let server = &fleet.servers[who];
             let is_in_service = who == primary || replicas.contains(&who);
             if has_setting && !is_in_service && (server.alive() || server.asks_since.is_some()) {
-                return fail(format!(
-                    "{} does not follow {}",
-                    server.name, fleet.servers[primary].name
-                ));
+                return fail(format!("{} does not follow {}", server.name, fleet.servers[primary].name));
             }
             if !is_in_service || server.no_config_file {
                 continue;

@@ -15,23 +15,14 @@ impl Invariant for Window {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        let Fact::Silent {
-            node,
-            address,
-            asked_at,
-            down_after_ms,
-            stalled_ms,
-        } = fact
-        else {
+        let Fact::Silent { node, address, asked_at, down_after_ms, stalled_ms } = fact else {
             return Ok(());
         };
         scene.judges(self.name());
         let stalled_ms = stalled_ms.saturating_sub(UNNOTICED_MS);
         let awake_ms = (scene.now() - asked_at).saturating_sub(stalled_ms);
         if awake_ms < *down_after_ms {
-            return Err(format!(
-                "node {node} judged {address} after {awake_ms} ms of {down_after_ms}"
-            ));
+            return Err(format!("node {node} judged {address} after {awake_ms} ms of {down_after_ms}"));
         }
         Ok(())
     }

@@ -58,10 +58,7 @@ impl Invariant for Writable {
         });
         let is_gap = now - std::mem::replace(&mut self.refused_at, now) > PAUSE_MS / 2;
         let key = (server, instance.starts, scene.led_term());
-        let since = self
-            .refusing
-            .filter(|(known, _)| *known == key && !is_gap)
-            .map_or(now, |(_, since)| since);
+        let since = self.refusing.filter(|(known, _)| *known == key && !is_gap).map_or(now, |(_, since)| since);
         let is_able = is_calm && is_led && group.failover.is_none() && !group.unproven;
         self.refusing = is_able.then_some((key, since));
         if is_able {
@@ -80,18 +77,10 @@ impl Invariant for Writable {
         if primary.is_some_and(has_no_primary) || self.is_forgotten && group.config.confirming_replicas == 0 {
             return Ok(());
         }
-        for who in group
-            .members
-            .keys()
-            .filter_map(|address| fleet.member(&group, *address))
-        {
+        for who in group.members.keys().filter_map(|address| fleet.member(&group, *address)) {
             let server = &fleet.servers[who];
             let replicas = fleet.streaming_from(who).count() as u32;
-            let wanted = if Some(who) == primary {
-                group.config.confirming_replicas.min(replicas)
-            } else {
-                0
-            };
+            let wanted = if Some(who) == primary { group.config.confirming_replicas.min(replicas) } else { 0 };
             // A former primary that was not taken back keeps its fence.
             let is_in_service =
                 Some(who) == primary || fleet.streaming_from(primary.unwrap_or(who)).any(|one| one == who);

@@ -49,11 +49,7 @@ fn run(world: &mut World) -> Result<(), String> {
         world.is_linked &= !world.chance.permille(200);
         let steps = world.chance.within(5, 60);
         world.take_steps(steps, write_permille, fault_permille * accident);
-        let at = if accident == 0 || !has_further_faults {
-            at
-        } else {
-            world.chance.index(2)
-        };
+        let at = if accident == 0 || !has_further_faults { at } else { world.chance.index(2) };
         let (how, length) = (*world.chance.pick(accidents), world.servers[at].stream.len());
         let most = *world.chance.pick(&[0, 5, 25, 200]);
         let lost = world.chance.index(most.min(length.saturating_sub(joined_at[at])) + 1);

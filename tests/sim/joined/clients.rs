@@ -61,9 +61,7 @@ impl Ledger {
 }
 
 fn added(server: &Server) -> impl Iterator<Item = &Bytes> {
-    let entries = ["sum", "log"]
-        .into_iter()
-        .filter_map(|key| server.data.get(key.as_bytes()));
+    let entries = ["sum", "log"].into_iter().filter_map(|key| server.data.get(key.as_bytes()));
     entries.flat_map(|entry| &entry.items)
 }
 
@@ -81,11 +79,7 @@ impl World {
         self.ledger.serial += 1;
         let (id, now) = (self.ledger.serial, self.now);
         let mut replace = |thing, command: &str| {
-            self.ledger
-                .replaced
-                .entry(thing)
-                .or_default()
-                .push((id.to_string().into(), now));
+            self.ledger.replaced.entry(thing).or_default().push((id.to_string().into(), now));
             vec![format!("{command} {id}")]
         };
         let commands = match *self.chance.pick(&self.setup.mix) {
@@ -113,19 +107,15 @@ impl World {
             _ => vec![self.any_command(id)],
         };
         self.tell(at, || format!("client: {commands:?}"));
-        commands
-            .iter()
-            .for_each(|command| _ = self.server(at).run(&words(command)));
+        commands.iter().for_each(|command| _ = self.server(at).run(&words(command)));
         self.server(at).commit();
     }
 
     fn any_command(&mut self, id: u64) -> String {
         let place = self.chance.index(self.setup.keys);
         let (key, other) = (["a", "b", "c"][place], ["b", "c", "a"][place]);
-        let (member, at) = (
-            *self.chance.pick(&["x", "y"]),
-            self.now + self.chance.pick(&[5, 40, 300, 2_000, FOR_EVER_MS]),
-        );
+        let (member, at) =
+            (*self.chance.pick(&["x", "y"]), self.now + self.chance.pick(&[5, 40, 300, 2_000, FOR_EVER_MS]));
         match self.chance.pick(&self.setup.commands) {
             0 => format!("SET {key} {id}"),
             1 => format!("SET {key} {id} PXAT {at}"),
@@ -179,10 +169,7 @@ impl World {
         let commands = match server.get(&"limit:new".into()).map(|entry| entry.expires) {
             None => vec![format!("SET limit:new {id} PXAT {}", server.now + 2 * window_ms)],
             Some(Some(at)) if at < server.now + window_ms => {
-                vec![
-                    "RENAME limit:new limit:old".to_owned(),
-                    format!("SET limit:new {id} PXAT {}", at + window_ms),
-                ]
+                vec!["RENAME limit:new limit:old".to_owned(), format!("SET limit:new {id} PXAT {}", at + window_ms)]
             }
             Some(_) => vec![format!("INCRBY limit:new {id}")],
         };
@@ -196,10 +183,7 @@ impl World {
         let (id, user) = (self.ledger.serial, format!("u{at}{}", self.chance.index(3)));
         let (score, is_sweep) = (self.chance.permille(750).then_some(id), self.chance.permille(200));
         let commands = match score {
-            _ if is_sweep => vec![
-                format!("ZADD online 0 old{at}"),
-                "ZREMRANGEBYSCORE online -inf 0".to_owned(),
-            ],
+            _ if is_sweep => vec![format!("ZADD online 0 old{at}"), "ZREMRANGEBYSCORE online -inf 0".to_owned()],
             Some(score) => vec![format!("ZADD online {score} {user}")],
             None => vec![format!("ZREM online {user}")],
         };
@@ -216,10 +200,7 @@ impl World {
             return;
         }
         let (now, is_last) = (self.now, self.chance.permille(300));
-        let command = format!(
-            "PEXPIREAT session {}",
-            now + if is_last { FOR_EVER_MS } else { SESSION_MS }
-        );
+        let command = format!("PEXPIREAT session {}", now + if is_last { FOR_EVER_MS } else { SESSION_MS });
         let is_extended = self.server(at).run(&words(&command)) == Ok(true);
         self.server(at).commit();
         self.tell(at, || format!("client: {command}: {is_extended}"));
@@ -240,11 +221,7 @@ impl World {
     /// Only a keeper has these additions. The manual does not promise those that would create their key: the keeper may not have
     /// learnt its expiry time.
     pub(super) fn note_stranded(&mut self, mut additions: BTreeSet<Bytes>) {
-        let has_key = |key: &str| {
-            self.servers
-                .iter()
-                .all(|server| server.data.contains_key(key.as_bytes()))
-        };
+        let has_key = |key: &str| self.servers.iter().all(|server| server.data.contains_key(key.as_bytes()));
         additions.retain(|id| self.ledger.origins.get(id).is_some_and(|origin| has_key(origin.key)));
         self.ledger.stranded = additions;
     }
@@ -263,9 +240,7 @@ impl World {
     pub(super) fn forget_unstreamed(&mut self, at: usize) {
         let origins = &self.ledger.origins;
         let is_unstreamed = |origin: &Origin| origin.side == at && !origin.is_streamed;
-        self.ledger
-            .added
-            .retain(|id| !origins.get(id).is_some_and(is_unstreamed));
+        self.ledger.added.retain(|id| !origins.get(id).is_some_and(is_unstreamed));
     }
 
     /// From now on, all that the sides have must stay.
@@ -286,16 +261,9 @@ impl World {
     /// A follower has to decide. A write of its own that met a copy on its way is hidden until the next copy, which never comes.
     pub(super) fn forget_hidden(&mut self, at: usize) {
         let server = &self.servers[at];
-        let own = server
-            .stream
-            .iter()
-            .filter(|words| words[0] == "INCRBY" || words[0] == "RPUSH");
-        for id in own
-            .map(|words| &words[2])
-            .filter(|id| !added(server).any(|there| there == *id))
-        {
-            self.coverage
-                .add("write: hidden by a copy", u64::from(self.ledger.added.remove(id)));
+        let own = server.stream.iter().filter(|words| words[0] == "INCRBY" || words[0] == "RPUSH");
+        for id in own.map(|words| &words[2]).filter(|id| !added(server).any(|there| there == *id)) {
+            self.coverage.add("write: hidden by a copy", u64::from(self.ledger.added.remove(id)));
         }
     }
 
@@ -322,21 +290,14 @@ impl World {
         if !ledger.may_lose_all && !server.data.contains_key(&b"first"[..]) {
             return Err("a side without data was copied from".to_owned());
         }
-        if let Some(limit) = server
-            .data
-            .iter()
-            .find(|(key, _)| key.starts_with(b"limit") && !ledger.was_flushed)
-        {
+        if let Some(limit) = server.data.iter().find(|(key, _)| key.starts_with(b"limit") && !ledger.was_flushed) {
             return Err(format!("a rate limit has outlived its window: {limit:?}"));
         }
         if ledger.is_unordered {
             return Ok(());
         }
         for (user, score) in &ledger.online {
-            let found = server
-                .data
-                .get(&b"online"[..])
-                .and_then(|online| online.member(user.as_bytes()));
+            let found = server.data.get(&b"online"[..]).and_then(|online| online.member(user.as_bytes()));
             if found.as_ref().map(|(score, _)| score.clone()) != score.map(|score| score.to_string().into()) {
                 return Err(format!("{user} is online with {found:?}, not {score:?}"));
             }
@@ -348,13 +309,9 @@ impl World {
         if !matches!(top, Some([one, other]) if one == other) {
             return Err(format!("the rebuilt list is {top:?}"));
         }
-        let values = ["cart", "profile"]
-            .into_iter()
-            .filter_map(|key| server.data.get(key.as_bytes()));
+        let values = ["cart", "profile"].into_iter().filter_map(|key| server.data.get(key.as_bytes()));
         let values = Vec::from_iter(
-            values
-                .flat_map(|entry| &entry.items)
-                .filter_map(|item| item.rsplit(|byte| *byte == b'=').next()),
+            values.flat_map(|entry| &entry.items).filter_map(|item| item.rsplit(|byte| *byte == b'=').next()),
         );
         for (thing, writes) in &ledger.replaced {
             let (last, last_ms) = &writes[writes.len() - 1];

@@ -78,12 +78,7 @@ fn play(steps: &[Step], timing: u64, story: Story) -> Run {
         steps.iter().for_each(|step| take(&mut world, *step));
         world.end()
     });
-    Run {
-        result,
-        fingerprint: Vec::new(),
-        coverage: world.coverage,
-        story: world.story.into_lines(),
-    }
+    Run { result, fingerprint: Vec::new(), coverage: world.coverage, story: world.story.into_lines() }
 }
 
 fn take(world: &mut World, step: Step) {

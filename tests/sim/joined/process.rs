@@ -28,10 +28,7 @@ struct Reader {
 impl Reader {
     fn behind(byte: u64, side: RelaySide) -> Self {
         let next = (byte / COMMAND_BYTES) as usize;
-        Self {
-            next,
-            units: UnitAssembler::for_side(side),
-        }
+        Self { next, units: UnitAssembler::for_side(side) }
     }
 
     fn read(&mut self, server: &Server, commands: usize) {
@@ -64,10 +61,7 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(number: u64) -> Self {
-        Self {
-            number,
-            ..Self::default()
-        }
+        Self { number, ..Self::default() }
     }
 
     /// Whether it has nothing to do but to wait for time to pass.
@@ -96,9 +90,7 @@ impl Process {
                 let is_replaced = world.claimed[at] != self.number;
                 let is_in_use = world.chance.permille(500);
                 let is_applied = world.server(at).apply(&batch, is_in_use);
-                world.tell(at, || {
-                    format!("applied: {is_applied}: {} {:?}", batch.mark, batch.steps)
-                });
+                world.tell(at, || format!("applied: {is_applied}: {} {:?}", batch.mark, batch.steps));
                 if is_applied && is_replaced {
                     world.fail("a relay that was replaced has changed a side".to_owned());
                 }
@@ -112,9 +104,7 @@ impl Process {
             Some(Request::Ask(question)) => {
                 let values = world.server(at).copy(&question, room, items_max);
                 world.tell(at, || format!("asked for {:?}: {values:?}", question.keys));
-                values
-                    .map(|values| self.replies.push_back((question.number, values)))
-                    .is_some()
+                values.map(|values| self.replies.push_back((question.number, values))).is_some()
             }
         };
         if !is_done {
@@ -133,9 +123,7 @@ impl Process {
         };
         let (reader, is_decider) = (&mut self.readers[at], at == self.decider);
         if is_decider && (commands > 50 || world.chance.permille(700)) {
-            self.replies
-                .drain(..)
-                .for_each(|(number, values)| relay.on_values(number, values));
+            self.replies.drain(..).for_each(|(number, values)| relay.on_values(number, values));
         }
         if !is_decider || relay.wants_decider_units() {
             reader.read(&world.servers[at], commands);
@@ -154,12 +142,8 @@ impl Process {
         let Some(relay) = &mut self.relay else { return };
         match relay.backlog_start() {
             Some(behind) => {
-                world
-                    .coverage
-                    .add("backlog: read a second time", u64::from(self.backlog.is_none()));
-                let reader = self
-                    .backlog
-                    .get_or_insert_with(|| Reader::behind(behind, RelaySide::Follower));
+                world.coverage.add("backlog: read a second time", u64::from(self.backlog.is_none()));
+                let reader = self.backlog.get_or_insert_with(|| Reader::behind(behind, RelaySide::Follower));
                 reader.read(&world.servers[follower], commands);
                 while let Some(unit) = relay.wants_backlog().then(|| reader.units.next(world.now)).flatten() {
                     relay.on_backlog_unit(unit);
@@ -232,9 +216,7 @@ impl Process {
         world.coverage.add("key: conflict", counts.conflicts.values().sum());
         world.coverage.add("key: copied", counts.copied);
         if let Some(end) = relay.exit_reason() {
-            world
-                .coverage
-                .add("decider: handed over", u64::from(end == RelayExit::HandedOver));
+            world.coverage.add("decider: handed over", u64::from(end == RelayExit::HandedOver));
             world.tell(follower, || format!("relay {} ends: {end:?}", self.number));
             self.is_dead = true;
         }
@@ -261,21 +243,11 @@ impl Process {
                 has_unsettled_keys: has_names,
                 mark,
             });
-            world.claimed[at] = if self.found[at].mark.is_some() {
-                number
-            } else {
-                world.claimed[at]
-            };
+            world.claimed[at] = if self.found[at].mark.is_some() { number } else { world.claimed[at] };
             return;
         }
         let Some(start) = &self.start else {
-            let (server, claim) = (
-                &world.servers[0],
-                BatchStamp {
-                    relay: self.number,
-                    batch: 0,
-                },
-            );
+            let (server, claim) = (&world.servers[0], BatchStamp { relay: self.number, batch: 0 });
             self.is_dead = server.mark().map(|mark| mark.stamp) != self.found[0].mark.as_ref().map(|_| claim);
             if self.is_dead {
                 return;
@@ -283,9 +255,7 @@ impl Process {
             (self.found[0].head, self.found[0].is_empty) = (server.head(), server.keys_of_clients().next().is_none());
             let found = [self.found[0].clone(), self.found[1].clone()];
             self.start = StartPlan::plan(&found, world.wish, world.checkpoint.as_ref(), self.number, world.now).ok();
-            world.tell(0, || {
-                format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
-            });
+            world.tell(0, || format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start));
             world.decisions.add((world.now, &self.start));
             match &self.start {
                 Some(start) => {
@@ -301,25 +271,17 @@ impl Process {
             return;
         };
         let at = [start.decider, 1 - start.decider][self.first_marks];
-        self.is_dead = !world
-            .server(at)
-            .write_first_mark(self.found[at].mark.is_some(), &start.marks[at]);
+        self.is_dead = !world.server(at).write_first_mark(self.found[at].mark.is_some(), &start.marks[at]);
         if self.is_dead {
             return;
         }
         (world.claimed[at], self.first_marks) = (self.number, self.first_marks + 1);
         if self.first_marks == 2 {
             let side = |at| {
-                if at == start.decider {
-                    RelaySide::Decider
-                } else {
-                    RelaySide::Follower
-                }
+                if at == start.decider { RelaySide::Decider } else { RelaySide::Follower }
             };
-            (self.decider, self.readers) = (
-                start.decider,
-                [0, 1].map(|at| Reader::behind(start.read_after[at], side(at))),
-            );
+            (self.decider, self.readers) =
+                (start.decider, [0, 1].map(|at| Reader::behind(start.read_after[at], side(at))));
             let names = std::mem::take(&mut self.names);
             let mut relay = Relay::new(start.clone(), names, world.setup.limits, world.now);
             for (at, losses) in start.losses.iter().enumerate() {

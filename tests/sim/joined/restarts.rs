@@ -30,11 +30,7 @@ impl Server {
         let (kept, offset) = (self.stream.len(), self.head());
         let earlier = self.earlier_ids.iter().find(|(_, end)| kept <= *end);
         let saved = earlier.map_or(&self.ids.id, |(id, _)| id).clone();
-        let parent = if how == Succession::Failover {
-            self.ids.id.clone()
-        } else {
-            saved
-        };
+        let parent = if how == Succession::Failover { self.ids.id.clone() } else { saved };
         self.earlier_ids.retain(|(_, end)| *end < kept);
         self.earlier_ids.push((parent.clone(), kept));
         match how {
@@ -72,9 +68,7 @@ impl Server {
         }
         let mut replica = Self::with_id("replica");
         replica.data.clone_from(&self.first_data);
-        self.stream[self.stream_start..]
-            .iter()
-            .for_each(|words| _ = replica.change(words));
+        self.stream[self.stream_start..].iter().for_each(|words| _ = replica.change(words));
         self.data = replica.data;
     }
 }

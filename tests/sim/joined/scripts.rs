@@ -39,10 +39,7 @@ impl Server {
     /// Returns the mark as it was.
     pub(super) fn claim(&mut self, relay: u64) -> Option<RelayMark> {
         let old = self.mark()?;
-        self.set_mark(&RelayMark {
-            stamp: BatchStamp { relay, batch: 0 },
-            ..old.clone()
-        });
+        self.set_mark(&RelayMark { stamp: BatchStamp { relay, batch: 0 }, ..old.clone() });
         self.commit();
         Some(old)
     }
@@ -137,10 +134,7 @@ impl Server {
     fn run_removal(&mut self, words: &[Bytes], decides: bool) {
         let is_deletion = words[0] == "DEL";
         let keys = if is_deletion { &words[1..] } else { &words[1..2] };
-        let times = Vec::from_iter(
-            keys.iter()
-                .filter_map(|key| Some((key, self.get(key)?.expires.unwrap_or(0)))),
-        );
+        let times = Vec::from_iter(keys.iter().filter_map(|key| Some((key, self.get(key)?.expires.unwrap_or(0)))));
         self.run_or_report(words);
         for (key, at) in times {
             if self.get(key).is_none() {
@@ -192,9 +186,7 @@ impl Server {
                     });
                     self.write_as_client(
                         basis,
-                        [vec!["HSET".into(), key.clone(), field.clone(), value]]
-                            .into_iter()
-                            .chain(time),
+                        [vec!["HSET".into(), key.clone(), field.clone(), value]].into_iter().chain(time),
                     );
                 }
                 _ => differs = step != FieldStep::Check,
@@ -211,9 +203,7 @@ impl Server {
     pub(super) fn look_up(&mut self, lookup: &ExpiryLookup) {
         let mut text = lookup.prefix.to_vec();
         for key in &lookup.keys {
-            let at = self
-                .get(key)
-                .map_or(KeyExpiry::MISSING.0, |entry| entry.expires.unwrap_or(0));
+            let at = self.get(key).map_or(KeyExpiry::MISSING.0, |entry| entry.expires.unwrap_or(0));
             text.extend(format!(" {at}").bytes());
         }
         _ = self.run(&["PUBLISH".into(), cfgserver_relay::SIGNAL_CHANNEL.into(), text.into()]);
@@ -223,15 +213,9 @@ impl Server {
     fn members(&mut self, key: &Bytes, kind: MemberType, names: &[Bytes]) -> Option<KeyDump> {
         let entry = self.get(key).filter(|entry| entry.member_type() == Some(kind))?;
         let value = |name: &Bytes| {
-            entry.member(name).map(|(value, at)| MemberValue {
-                value,
-                expiry: KeyExpiry(at.unwrap_or(0)),
-            })
+            entry.member(name).map(|(value, at)| MemberValue { value, expiry: KeyExpiry(at.unwrap_or(0)) })
         };
-        Some(KeyDump::Members(
-            names.iter().map(value).collect(),
-            KeyExpiry(entry.expires.unwrap_or(0)),
-        ))
+        Some(KeyDump::Members(names.iter().map(value).collect(), KeyExpiry(entry.expires.unwrap_or(0))))
     }
 
     fn value(&mut self, key: &Bytes) -> KeyDump {
@@ -251,11 +235,9 @@ impl Server {
             }
             None => {
                 let value = |key| match self.get(key).map(|entry| (entry.items.len(), entry.member_type())) {
-                    Some((items, kind)) if items > items_max && !question.includes_big => KeyDump::Big {
-                        elements: items as u64,
-                        bytes: 0,
-                        kind,
-                    },
+                    Some((items, kind)) if items > items_max && !question.includes_big => {
+                        KeyDump::Big { elements: items as u64, bytes: 0, kind }
+                    }
                     _ => self.value(key),
                 };
                 question.keys.iter().take(room).map(value).collect()

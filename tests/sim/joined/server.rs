@@ -59,9 +59,7 @@ pub(super) struct Server {
 
 pub(super) fn words(text: &str) -> Words {
     let text = Bytes::from(text.to_owned());
-    text.split(|byte| *byte == b' ')
-        .map(|word| text.slice_ref(word))
-        .collect()
+    text.split(|byte| *byte == b' ').map(|word| text.slice_ref(word)).collect()
 }
 
 fn number(word: &[u8]) -> u64 {
@@ -77,9 +75,7 @@ fn time_of(item: &[u8]) -> Option<u64> {
 }
 
 fn items(text: &Bytes) -> Vec<Bytes> {
-    text.split(|byte| *byte == b',')
-        .map(|item| text.slice_ref(item))
-        .collect()
+    text.split(|byte| *byte == b',').map(|item| text.slice_ref(item)).collect()
 }
 
 /// Whether a command has changed anything; an error for a key of another type, or a missing source.
@@ -107,12 +103,8 @@ impl Server {
             self.events.push((KeyEvent::Expired, key.clone()));
         }
         let (entry, now) = (self.data.get_mut(key)?, self.now);
-        for item in entry
-            .items
-            .extract_if(.., |item| time_of(item).is_some_and(|at| at < now))
-        {
-            self.effects
-                .push(vec!["HDEL".into(), key.clone(), item.slice_ref(name_of(&item))]);
+        for item in entry.items.extract_if(.., |item| time_of(item).is_some_and(|at| at < now)) {
+            self.effects.push(vec!["HDEL".into(), key.clone(), item.slice_ref(name_of(&item))]);
             self.events.push((KeyEvent::FieldsExpired, key.clone()));
         }
         if entry.items.is_empty() {
@@ -157,8 +149,7 @@ impl Server {
         } else if has_changed && words[0] == "HPEXPIREAT" && is_past(2) {
             return self.run(&["HDEL".into(), words[1].clone(), words[5].clone()]);
         } else if has_changed {
-            self.events
-                .extend((words[0] == "HDEL").then(|| (KeyEvent::FieldsDeleted, words[1].clone())));
+            self.events.extend((words[0] == "HDEL").then(|| (KeyEvent::FieldsDeleted, words[1].clone())));
             self.effects.push(words.to_vec());
         }
         Ok(has_changed)
@@ -174,11 +165,7 @@ impl Server {
         if self.get(key).is_some_and(|entry| entry.kind != kind) {
             return Err(());
         }
-        let new = || Entry {
-            kind,
-            items: Vec::new(),
-            expires: None,
-        };
+        let new = || Entry { kind, items: Vec::new(), expires: None };
         let entry = self.data.entry(key.clone()).or_insert_with(new);
         let has_changed = edit(&mut entry.items);
         if kind != b'l' {
@@ -200,9 +187,8 @@ impl Server {
             (b"PUBLISH" | b"MULTI" | b"EXEC", _) => {}
             (b"FLUSHALL" | b"FLUSHDB", _) => self.data.clear(),
             (b"SET", [key, value, options @ ..]) => {
-                let (old, has) = (self.get(key).map(|entry| entry.expires), |name: &str| {
-                    options.iter().any(|word| word == name)
-                });
+                let (old, has) =
+                    (self.get(key).map(|entry| entry.expires), |name: &str| options.iter().any(|word| word == name));
                 if has("NX") && old.is_some() || has("XX") && old.is_none() {
                     return Ok(false);
                 }
@@ -214,15 +200,10 @@ impl Server {
                 self.put(key, b's', items(value), expires);
             }
             (b"SETNX", [key, value]) => return self.change(&["SET".into(), key.clone(), value.clone(), "NX".into()]),
-            (b"MSET", pairs) => pairs
-                .chunks(2)
-                .for_each(|pair| self.put(&pair[0], b's', items(&pair[1]), None)),
-            (b"RESTORE", [key, at, dump, ..]) => self.put(
-                key,
-                dump[0],
-                items(&dump.slice(1..)),
-                Some(number(at)).filter(|at| *at > 0),
-            ),
+            (b"MSET", pairs) => pairs.chunks(2).for_each(|pair| self.put(&pair[0], b's', items(&pair[1]), None)),
+            (b"RESTORE", [key, at, dump, ..]) => {
+                self.put(key, dump[0], items(&dump.slice(1..)), Some(number(at)).filter(|at| *at > 0))
+            }
             (b"DEL", keys) => {
                 return Ok(keys
                     .iter()
@@ -263,9 +244,7 @@ impl Server {
                 return self.edit(key, b'h', |items| {
                     let item = items.iter_mut().find(|item| name_of(item) == name);
                     let timed = |item: &mut Bytes| {
-                        *item = [item.split(|byte| *byte == b'@').next().unwrap(), at]
-                            .join(&b'@')
-                            .into()
+                        *item = [item.split(|byte| *byte == b'@').next().unwrap(), at].join(&b'@').into()
                     };
                     item.map(timed).is_some()
                 });

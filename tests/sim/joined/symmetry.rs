@@ -41,11 +41,7 @@ fn draw_pipeline(chance: &mut Chance, kinds: &[usize], id: u64) -> Vec<String> {
 }
 
 fn values(server: &Server) -> BTreeMap<Bytes, Entry> {
-    let mut values = BTreeMap::from_iter(
-        server
-            .keys_of_clients()
-            .map(|(key, entry)| (key.clone(), entry.clone())),
-    );
+    let mut values = BTreeMap::from_iter(server.keys_of_clients().map(|(key, entry)| (key.clone(), entry.clone())));
     values.values_mut().for_each(|entry| entry.items.sort());
     values
 }
@@ -71,13 +67,7 @@ fn run(world: &mut World, mut chance: Chance, decider: usize) -> Result<(), Stri
         }
         world.server(at).commit();
     };
-    for command in [
-        "SET count 0",
-        "HSET hash x 0",
-        "SADD roles x",
-        "ZADD scores 0 x",
-        "RPUSH list 0",
-    ] {
+    for command in ["SET count 0", "HSET hash x 0", "SADD roles x", "ZADD scores 0 x", "RPUSH list 0"] {
         send(world, 0, command);
     }
     world.settle()?;
@@ -89,17 +79,13 @@ fn run(world: &mut World, mut chance: Chance, decider: usize) -> Result<(), Stri
             world.remove_relays();
         }
         let at = chance.index(2);
-        draw_pipeline(&mut chance, &kinds, id)
-            .iter()
-            .for_each(|command| send(world, at, command));
+        draw_pipeline(&mut chance, &kinds, id).iter().for_each(|command| send(world, at, command));
     }
     // One side may lose its power with keys that only its keeper has saved.
     let (at, loses_power) = (chance.index(2), chance.permille(300));
     world.wait_apart(APART_MS);
     let saved = world.servers[at].stream.len();
-    ["SET cart 1", "RPUSH order 1", "RPUSH order 2"]
-        .into_iter()
-        .for_each(|command| send(world, at, command));
+    ["SET cart 1", "RPUSH order 1", "RPUSH order 2"].into_iter().for_each(|command| send(world, at, command));
     world.wait_apart(APART_MS);
     if loses_power {
         world.remove_relays();

@@ -84,10 +84,7 @@ impl Setup {
             items_max: *chance.pick(&[3, usize::MAX, usize::MAX]),
             window_ms: *chance.pick(&[10, 60, 400, 1_200]),
             // The first five are more frequent.
-            faults: faults
-                .into_iter()
-                .map(|fault| FAULTS[usize::from(fault) % FAULTS.len()])
-                .collect(),
+            faults: faults.into_iter().map(|fault| FAULTS[usize::from(fault) % FAULTS.len()]).collect(),
             skew_ms: *chance.pick(&[[0, 0], [0, 0], [30, 0], [0, 30]]),
         }
     }
@@ -130,12 +127,7 @@ impl World {
         let mut chance = Chance::new(seed);
         Self {
             setup: Setup::draw(&mut chance),
-            wish: DesiredRoles {
-                epoch: 1,
-                decider: chance.index(2),
-                fill: None,
-                flush: 0,
-            },
+            wish: DesiredRoles { epoch: 1, decider: chance.index(2), fill: None, flush: 0 },
             chance,
             now: BEGIN_MS,
             servers: ["a", "b"].map(Server::with_id),
@@ -274,11 +266,7 @@ impl World {
                 processes.iter_mut().for_each(|process| process.read_near(self));
                 self.processes = processes;
             }
-            self.now += if is_slow {
-                self.chance.within(100, 1_500)
-            } else {
-                *self.chance.pick(&[0, 0, 1, 1, 5, 30])
-            };
+            self.now += if is_slow { self.chance.within(100, 1_500) } else { *self.chance.pick(&[0, 0, 1, 1, 5, 30]) };
             self.take_notes();
         }
     }
@@ -334,8 +322,7 @@ impl World {
 
     fn start_relay_if_none(&mut self) {
         let has_requests = |process: &Process| process.requests.iter().any(|requests| !requests.is_empty());
-        self.processes
-            .retain(|process| !process.is_dead || has_requests(process));
+        self.processes.retain(|process| !process.is_dead || has_requests(process));
         if self.processes.iter().all(|process| process.is_dead) {
             self.start_relay();
         }
@@ -350,10 +337,8 @@ impl World {
         let server = &mut self.servers[at];
         server.events.clear();
         let mark = server.mark().map(|mark| mark.text());
-        self.noters[at] = Some((
-            StreamAnnotator::new(server.head(), mark, FieldExpiryStyle::Redis),
-            server.stream.len(),
-        ));
+        self.noters[at] =
+            Some((StreamAnnotator::new(server.head(), mark, FieldExpiryStyle::Redis), server.stream.len()));
     }
 
     pub(super) fn stop_noter(&mut self, at: usize) {
@@ -370,10 +355,7 @@ impl World {
                 *next += 1;
                 noter.on_command(words, *next as u64 * COMMAND_BYTES, now);
             }
-            server
-                .events
-                .drain(..)
-                .for_each(|(event, key)| _ = noter.on_event(event, &key));
+            server.events.drain(..).for_each(|(event, key)| _ = noter.on_event(event, &key));
             if noter.due_in_ms(now) == Some(0) {
                 let notes = noter.take_notes(now);
                 server.now = now;
@@ -480,19 +462,13 @@ impl World {
     /// Kills the relays, of whose requests none reaches this side any more.
     fn cut_off(&mut self, at: usize) {
         self.kill_relays();
-        self.processes
-            .iter_mut()
-            .for_each(|process| process.requests[at].clear());
+        self.processes.iter_mut().for_each(|process| process.requests[at].clear());
     }
 
     /// `is_filled`: the other side did not have all data at the time.
     fn count_loss(&mut self, at: usize, is_filled: bool) {
         self.losses += 1;
-        self.coverage.mark(if self.losses == 1 {
-            "loss: first"
-        } else {
-            "loss: further"
-        });
+        self.coverage.mark(if self.losses == 1 { "loss: first" } else { "loss: further" });
         let is_early = !self.servers[at].data.contains_key(&b"first"[..]) || self.servers[at].mark().is_none();
         self.ledger.may_lose_all |= (self.losses > 1 || is_filled) && is_early;
         self.note_loss(self.losses == 1);
@@ -512,10 +488,7 @@ impl World {
             promotions.push(Promotion {
                 process: process.clone(),
                 replid: id.into(),
-                fork: Fork {
-                    replid: former.into(),
-                    first,
-                },
+                fork: Fork { replid: former.into(), first },
             });
         }
         self.kept_behind[at] = self.kept_behind[at].min(server.head());
@@ -592,9 +565,7 @@ impl World {
         let Some(relay) = process.relay.as_ref().filter(|_| process.is_idle(self)) else {
             return false;
         };
-        let decides = self.servers[self.wish.decider]
-            .mark()
-            .is_some_and(|mark| mark.is_decider);
+        let decides = self.servers[self.wish.decider].mark().is_some_and(|mark| mark.is_decider);
         let is_settled = relay.unsettled_keys() == 0 && relay.filling() == FillMode::No;
         decides && is_settled && relay.is_caught_up() && relay.lag_bytes() == 0
     }
@@ -604,10 +575,7 @@ impl World {
         (self.is_linked, self.is_calm) = (true, true);
         (0..2).for_each(|at| self.attach(at));
         let newest = self.processes.iter().rposition(|process| !process.is_dead);
-        self.processes
-            .iter_mut()
-            .enumerate()
-            .for_each(|(place, process)| process.is_dead |= Some(place) != newest);
+        self.processes.iter_mut().enumerate().for_each(|(place, process)| process.is_dead |= Some(place) != newest);
         for round in 0.. {
             if is_done(self) || self.failure.is_some() {
                 break;

@@ -198,19 +198,10 @@ impl Node {
         let number = core.serial();
         let Some(leader) = &mut self.leader else { return };
         let work = begin(leader.context.clone());
-        let task = Task {
-            work,
-            operator,
-            purpose,
-        };
+        let task = Task { work, operator, purpose };
         leader.tasks.insert(number, task);
         let (node, life, term) = (self.id, self.life, self.view.term);
-        let id = TaskId {
-            node,
-            life,
-            term,
-            number,
-        };
+        let id = TaskId { node, life, term, number };
         self.task_goes_on(core, id, None);
     }
 
@@ -227,10 +218,7 @@ impl Node {
         let Some(task) = leader.tasks.get_mut(&id.number) else {
             return;
         };
-        let polled = task
-            .work
-            .as_mut()
-            .poll(&mut std::task::Context::from_waker(Waker::noop()));
+        let polled = task.work.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop()));
         let purpose = task.purpose.clone();
         for wish in leader.context.take_wishes() {
             self.grant(core, id, &purpose, wish);
@@ -276,11 +264,7 @@ impl Node {
                     _ => {}
                 }
                 let owner = done.owner();
-                let JobDone {
-                    id,
-                    connection,
-                    event: news,
-                } = done;
+                let JobDone { id, connection, event: news } = done;
                 leader.idle.extend(connection.map(|connection| (id, connection)));
                 leader.engine.on_job_done(id, news, owner, now);
                 self.leader_acts(core);
@@ -331,12 +315,9 @@ impl Node {
             }
             Wish::Connect { address, answer } => self.connect(core, task, address, answer),
             Wish::ReadStream { address, fork, answer } => self.read_stream(core, task, address, &fork, answer),
-            Wish::Write {
-                socket,
-                requests,
-                order,
-                answer,
-            } => self.write(core, (task, purpose.clone()), socket, (requests, order), answer),
+            Wish::Write { socket, requests, order, answer } => {
+                self.write(core, (task, purpose.clone()), socket, (requests, order), answer)
+            }
             Wish::Close(socket) => core.hang_up(socket.server, socket.conn),
             Wish::RefreshInfo(group) => self.hasten(core, group),
             Wish::Plan(group) => self.leader_dirty(core, group),
@@ -357,12 +338,7 @@ impl Node {
         let Some(answer) = leader.proposed.remove(&serial) else {
             return;
         };
-        let task = TaskId {
-            node,
-            life,
-            term,
-            number,
-        };
+        let task = TaskId { node, life, term, number };
         self.task_goes_on(core, task, Some(answer.with(result)));
     }
 

@@ -35,11 +35,7 @@ impl Feed {
 impl Node {
     pub(super) fn feed_start(&mut self, core: &mut Core) {
         let before = core.log.state_at(self.applied);
-        self.feed.collecting = Some(Collecting {
-            before: before.clone(),
-            target: None,
-            heard: core.now,
-        });
+        self.feed.collecting = Some(Collecting { before: before.clone(), target: None, heard: core.now });
         self.publish(core, before, Vec::new());
         self.feed_tick(core);
     }
@@ -49,10 +45,8 @@ impl Node {
         let Some(collecting) = &mut self.feed.collecting else {
             return;
         };
-        let leader = core
-            .log
-            .leader
-            .filter(|leader| core.net.in_contact(*leader, self.id) && core.log.is_member(self.id));
+        let leader =
+            core.log.leader.filter(|leader| core.net.in_contact(*leader, self.id) && core.log.is_member(self.id));
         if leader.is_some() {
             collecting.heard = core.now;
             if core.log.led {
@@ -125,25 +119,14 @@ impl Node {
                 continue;
             };
             if (origin.node, origin.life) == (self.id, self.life) && self.waiting.contains_key(&origin.proposal) {
-                let reply = WriteReply::Outcome {
-                    outcome: outcome.clone(),
-                    revision: entry.state.revision(),
-                };
+                let reply = WriteReply::Outcome { outcome: outcome.clone(), revision: entry.state.revision() };
                 answers.push((origin.proposal, reply));
             }
         }
         for (proposal, reply) in answers {
             let (node, life) = (self.id, self.life);
             let ms = core.chance.within(0, 1);
-            core.after(
-                ms,
-                Event::Proposed {
-                    node,
-                    life,
-                    proposal,
-                    result: Ok(reply),
-                },
-            );
+            core.after(ms, Event::Proposed { node, life, proposal, result: Ok(reply) });
         }
     }
 

@@ -75,10 +75,7 @@ impl Probe {
     /// Carries out what concerns its connections. Returns whether that was it.
     fn carry_out(&mut self, core: &mut Core, action: &ProbeAction) -> bool {
         match *action {
-            ProbeAction::Connect {
-                slot,
-                timeout_ms: limit_ms,
-            } => self.connect(core, slot, limit_ms),
+            ProbeAction::Connect { slot, timeout_ms: limit_ms } => self.connect(core, slot, limit_ms),
             ProbeAction::Close(slot) => self.close(core, slot),
             ProbeAction::Send(slot, request) => self.send(core, slot, request),
             ProbeAction::CheckAcknowledged(slot) => self.check_acknowledged(core, slot),
@@ -95,15 +92,7 @@ impl Probe {
         let connection = self.connections[slot as usize]?;
         let (server, conn) = connection.end?;
         let is_reached = core.goes_to(node, server) && core.comes_from(node, server) && core.is_live(server, conn);
-        is_reached.then_some(ProbeLink {
-            node,
-            life,
-            group,
-            address,
-            attempt: connection.attempt,
-            server,
-            conn,
-        })
+        is_reached.then_some(ProbeLink { node, life, group, address, attempt: connection.attempt, server, conn })
     }
 
     fn check_acknowledged(&self, core: &mut Core, slot: ConnectionSlot) {
@@ -116,21 +105,11 @@ impl Probe {
         self.close(core, slot);
         self.asked_at.get_or_insert(core.now);
         let attempt = core.serial();
-        self.connections[slot as usize] = Some(Connection {
-            attempt,
-            end: None,
-            info_free_at: 0,
-        });
+        self.connections[slot as usize] = Some(Connection { attempt, end: None, info_free_at: 0 });
         let (group, address) = self.place;
         let (reached, ms) = core.reach(self.owner, address, limit_ms);
-        let connected = Event::ProbeConnected {
-            node: self.owner.node,
-            life: self.owner.life,
-            group,
-            address,
-            attempt,
-            reached,
-        };
+        let connected =
+            Event::ProbeConnected { node: self.owner.node, life: self.owner.life, group, address, attempt, reached };
         core.after(ms, connected);
     }
 
@@ -150,15 +129,7 @@ impl Probe {
         if !core.goes_to(node, server) {
             return core.lose(server, conn);
         }
-        let link = ProbeLink {
-            node,
-            life,
-            group,
-            address,
-            attempt,
-            server,
-            conn,
-        };
+        let link = ProbeLink { node, life, group, address, attempt, server, conn };
         match request {
             ProbeRequest::Ping => {
                 let ms = core.delay() + core.delay();
@@ -172,10 +143,7 @@ impl Probe {
             ProbeRequest::SavePoints | ProbeRequest::Dir => {
                 let name = if request == ProbeRequest::Dir { "dir" } else { "save" };
                 let reply = core.fleet.config_get(server, name);
-                core.after(
-                    core.settings.delay_ms.1,
-                    link.answered(ProbeAnswer::Setting(request, reply)),
-                );
+                core.after(core.settings.delay_ms.1, link.answered(ProbeAnswer::Setting(request, reply)));
             }
             // Nothing here depends on the answers to the others.
             _ => {}
@@ -193,10 +161,7 @@ impl Node {
     pub(super) fn start_probe(&mut self, core: &mut Core, (id, address): Place, at: u64) {
         let mut probe = Probe {
             serial: core.serial(),
-            owner: Owner {
-                node: self.id,
-                life: self.life,
-            },
+            owner: Owner { node: self.id, life: self.life },
             place: (id, address),
             real: None,
             connections: [None; 2],
@@ -234,9 +199,7 @@ impl Node {
         reached: Reached,
     ) {
         let probe = self.probes.get((id, address));
-        let slot = probe
-            .as_ref()
-            .and_then(|probe| probe.find(|known| known.attempt == attempt));
+        let slot = probe.as_ref().and_then(|probe| probe.find(|known| known.attempt == attempt));
         let (Some(probe), Some(slot)) = (probe, slot) else {
             if let Reached::Open { server, conn } = reached {
                 core.fleet.servers[server].conns.remove(&conn);
@@ -298,11 +261,7 @@ impl Node {
         };
         (probe.asked_at, probe.received.pong_at) = (None, Some(core.now));
         probe.is_acknowledged = false;
-        self.probe_turn(
-            core,
-            (id, address),
-            ProbeEvent::Answered(slot, ProbeRequest::Ping, &reply),
-        );
+        self.probe_turn(core, (id, address), ProbeEvent::Answered(slot, ProbeRequest::Ping, &reply));
     }
 
     pub(crate) fn received(&self, group: GroupId, address: Address) -> Option<Received> {

@@ -76,11 +76,7 @@ impl Node {
         let (state, now) = (self.state.clone(), Instant(core.now));
         let Some(leader) = &mut self.leader else { return };
         let term = leader.term;
-        let news = leader
-            .context
-            .registry()
-            .for_term(term, now)
-            .take_update(from, &state, now);
+        let news = leader.context.registry().for_term(term, now).take_update(from, &state, now);
         let news = Box::new(news);
         if core.net.goes(self.id, from) {
             let ms = if from == self.id { 0 } else { core.delay() };

@@ -30,10 +30,7 @@ impl Probes {
     pub(super) fn new(node: NodeId, probing: Probing) -> Self {
         Self {
             wanted: Roster::new(node, probing),
-            settings: ProbeSettings {
-                probing,
-                ..ProbeSettings::default()
-            },
+            settings: ProbeSettings { probing, ..ProbeSettings::default() },
             runtime_settings: Arc::default(),
             groups: BTreeMap::new(),
             actions: Vec::new(),

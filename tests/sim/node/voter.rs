@@ -27,12 +27,7 @@ pub(super) struct Voter {
 
 impl Voter {
     pub(super) fn new(sequence: u64) -> Self {
-        Self {
-            real: VoteReporter::new(sequence),
-            changed: BTreeSet::new(),
-            awaited: None,
-            woken_at: None,
-        }
+        Self { real: VoteReporter::new(sequence), changed: BTreeSet::new(), awaited: None, woken_at: None }
     }
 
     /// When something is due if nothing happens.
@@ -89,9 +84,7 @@ impl Node {
         let moment = (self.times(core), Instant(core.now));
         let changed = std::mem::take(&mut self.voter.changed);
         let seen = |group| self.seen.0.get(&group).unwrap_or(&none);
-        self.voter
-            .real
-            .set_isolation(core.net.last_isolation(self.id, core.now));
+        self.voter.real.set_isolation(core.net.last_isolation(self.id, core.now));
         let report = self.voter.real.report(changed, &self.state, seen, moment);
         if leader == self.id {
             let ack = self.receive(core, self.id, &report);
@@ -102,13 +95,7 @@ impl Node {
         self.voter_plan(core);
         if core.net.goes(self.id, leader) && !core.chance.permille(core.settings.loss_permille) {
             let ms = core.delay();
-            let report = Event::Report {
-                to: leader,
-                from: self.id,
-                life: self.life,
-                serial,
-                report: Box::new(report),
-            };
+            let report = Event::Report { to: leader, from: self.id, life: self.life, serial, report: Box::new(report) };
             core.after(ms, report);
         }
     }
@@ -136,15 +123,7 @@ impl Node {
         let ack = self.receive(core, from, report);
         if core.net.goes(self.id, from) && !core.chance.permille(core.settings.loss_permille) {
             let ms = core.delay();
-            core.after(
-                ms,
-                Event::Acked {
-                    node: from,
-                    life,
-                    serial,
-                    ack: Some(ack),
-                },
-            );
+            core.after(ms, Event::Acked { node: from, life, serial, ack: Some(ack) });
         }
     }
 

@@ -14,10 +14,7 @@ impl Fleet {
         let mut queued: Option<Vec<Vec<String>>> = None;
         let mut spoiled = false;
         for request in requests {
-            let words: Vec<String> = request
-                .iter()
-                .map(|word| String::from_utf8_lossy(word).into_owned())
-                .collect();
+            let words: Vec<String> = request.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
             match (words[0].as_str(), &mut queued) {
                 ("MULTI", _) => {
                     queued = Some(Vec::new());
@@ -28,12 +25,7 @@ impl Fleet {
                     answers.push(if spoiled {
                         RedisReply::error("EXECABORT Transaction discarded because of previous errors.")
                     } else {
-                        RedisReply::Array(
-                            commands
-                                .iter()
-                                .map(|words| self.carry_out(who, conn, words, now))
-                                .collect(),
-                        )
+                        RedisReply::Array(commands.iter().map(|words| self.carry_out(who, conn, words, now)).collect())
                     });
                 }
                 (_, Some(transaction)) => match self.refusal(who, &words, now) {
@@ -63,9 +55,9 @@ impl Fleet {
                 Some(RedisReply::error("LOADING Redis is loading the dataset in memory"))
             }
             "FAILOVER" if !server.pauses_writes() => Some(RedisReply::error("ERR unknown command 'FAILOVER'")),
-            "CLIENT" if words[1] == "PAUSE" && server.no_pause_command => Some(RedisReply::error(
-                "NOPERM this user has no permissions to run the 'client|pause' command",
-            )),
+            "CLIENT" if words[1] == "PAUSE" && server.no_pause_command => {
+                Some(RedisReply::error("NOPERM this user has no permissions to run the 'client|pause' command"))
+            }
             _ => None,
         }
     }
@@ -75,11 +67,7 @@ impl Fleet {
         match parts.as_slice() {
             ["INFO", "commandstats"] => {
                 let server = &self.servers[who];
-                let config = if server.version.starts_with('7') {
-                    "config|rewrite"
-                } else {
-                    "config"
-                };
+                let config = if server.version.starts_with('7') { "config|rewrite" } else { "config" };
                 let (writes, rewrites) = (server.changes, server.rewrites);
                 RedisReply::bulk(format!(
                     "cmdstat_set:calls={writes},usec=0\r\ncmdstat_{config}:calls={rewrites},usec=0\r\n"

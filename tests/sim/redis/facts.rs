@@ -43,10 +43,7 @@ impl Fleet {
             }
             _ => Arc::new(self.read(who, now)),
         };
-        self.parsed[who] = Some(Parsed {
-            shape,
-            info: info.clone(),
-        });
+        self.parsed[who] = Some(Parsed { shape, info: info.clone() });
         info
     }
 
@@ -77,9 +74,7 @@ impl Fleet {
         let is_replica = server.follows.is_some();
         let replica_offset = if is_replica { self.offset_shown(who, now) } else { 0 };
         let down_ms = if is_replica && !server.link_up() {
-            server
-                .disconnected_at
-                .map(|lost_at| now.saturating_sub(lost_at) / 1_000 * 1_000)
+            server.disconnected_at.map(|lost_at| now.saturating_sub(lost_at) / 1_000 * 1_000)
         } else {
             Some(0)
         };

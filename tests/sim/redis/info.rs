@@ -42,20 +42,12 @@ impl Fleet {
         let second = server.second_lineage.map_or_else(|| "0".repeat(40), id);
         let offset = self.offset(who, now);
         if !server.version.starts_with('2') {
-            _ = write!(
-                text,
-                "master_replid:{}\r\nmaster_replid2:{second}\r\n",
-                id(server.lineage)
-            );
+            _ = write!(text, "master_replid:{}\r\nmaster_replid2:{second}\r\n", id(server.lineage));
             let second_offset = server.second_lineage.map_or(-1, |_| server.second_offset as i64 + 1);
             _ = write!(text, "second_repl_offset:{second_offset}\r\n");
         }
         if server.pauses_writes() {
-            let state = if server.failing_over.is_some() {
-                "waiting-for-sync"
-            } else {
-                "no-failover"
-            };
+            let state = if server.failing_over.is_some() { "waiting-for-sync" } else { "no-failover" };
             _ = write!(text, "master_failover_state:{state}\r\n");
         }
         _ = write!(text, "master_repl_offset:{offset}\r\n\r\n# Keyspace\r\n");
@@ -101,16 +93,10 @@ impl Fleet {
             u8::from(syncing),
         );
         if !up {
-            let down_s = server
-                .disconnected_at
-                .map_or(-1, |lost_at| (now.saturating_sub(lost_at) / 1_000) as i64);
+            let down_s = server.disconnected_at.map_or(-1, |lost_at| (now.saturating_sub(lost_at) / 1_000) as i64);
             _ = write!(text, "master_link_down_since_seconds:{down_s}\r\n");
         }
-        _ = write!(
-            text,
-            "slave_priority:{}\r\nslave_read_only:1\r\nreplica_announced:1\r\n",
-            server.priority
-        );
+        _ = write!(text, "slave_priority:{}\r\nslave_read_only:1\r\nreplica_announced:1\r\n", server.priority);
     }
 
     fn lines_of_replicas(&self, who: Index, now: u64, text: &mut String) {
@@ -129,10 +115,7 @@ impl Fleet {
                 self.servers[other].address.port,
                 self.offset(other, now),
             );
-            _ = write!(
-                text,
-                "slave{count}:ip={ip},port={port},state={state},offset={offset},lag={lag_s}\r\n"
-            );
+            _ = write!(text, "slave{count}:ip={ip},port={port},state={state},offset={offset},lag={lag_s}\r\n");
         }
     }
 

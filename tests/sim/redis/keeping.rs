@@ -93,10 +93,7 @@ impl Fleet {
         (server.replica, server.offset) = (Replica::Down, 0);
         server.generation += 1;
         let keeping = self.keeping(who);
-        *keeping = Keeping {
-            wanted: keeping.wanted.take(),
-            ..Keeping::default()
-        };
+        *keeping = Keeping { wanted: keeping.wanted.take(), ..Keeping::default() };
     }
 
     /// A keeper without a link asks all sources of its group, the best one first.
@@ -130,9 +127,7 @@ impl Fleet {
             return None;
         }
         let (info, next) = (self.facts(from, now), self.offset(from, now) + 1);
-        let first = self.servers[from]
-            .has_backlog
-            .then(|| next.saturating_sub(BACKLOG_BYTES).max(1));
+        let first = self.servers[from].has_backlog.then(|| next.saturating_sub(BACKLOG_BYTES).max(1));
         let request = Backlog::read(&info, first).and_then(|backlog| backlog.request(has, may_begin));
         Some((from, request.ok()?))
     }
@@ -147,12 +142,7 @@ impl Fleet {
             self.keeping(who).parts.clear();
         } else {
             if let Some(had) = self.keeping(who).part(last) {
-                self.continued.push(Continued {
-                    who,
-                    offset: last,
-                    has: had,
-                    gets,
-                });
+                self.continued.push(Continued { who, offset: last, has: had, gets });
             }
             let is_cut = request.from < has.next;
             has.truncate(request.from);

@@ -22,12 +22,7 @@ impl Fleet {
             return false;
         }
         let (lineage, offset) = (self.servers[who].lineage, self.offset(who, now));
-        self.key_writes.push(KeyWrite {
-            key,
-            lineage,
-            offset,
-            value,
-        });
+        self.key_writes.push(KeyWrite { key, lineage, offset, value });
         true
     }
 

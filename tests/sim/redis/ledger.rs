@@ -170,12 +170,7 @@ impl Fleet {
         }
         let is_returned = |(_, write): &&(u64, Position)| write.1 >= fork.first && self.holds(end, *write);
         let writes = self.ledger.writes.iter().filter(is_returned).count() as u64;
-        Ok(LossCount {
-            writes,
-            keys: writes,
-            bytes: end.1 + 1 - fork.first,
-            at_least: false,
-        })
+        Ok(LossCount { writes, keys: writes, bytes: end.1 + 1 - fork.first, at_least: false })
     }
 
     /// The writes of which an instance has the last copy.

@@ -14,10 +14,7 @@ pub(crate) struct Minimum {
 
 impl Default for Minimum {
     fn default() -> Self {
-        Self {
-            replicas: 0,
-            max_lag_s: 10,
-        }
+        Self { replicas: 0, max_lag_s: 10 }
     }
 }
 
@@ -56,19 +53,11 @@ impl Fleet {
 
     /// The replicas that receive a primary's stream now.
     pub(crate) fn streaming_from(&self, of: Index) -> impl Iterator<Item = Index> {
-        (0..self.servers.len()).filter(move |who| {
-            self.servers[*who].replica
-                == Replica::Up {
-                    from: of,
-                    stalled: None,
-                }
-        })
+        (0..self.servers.len()).filter(move |who| self.servers[*who].replica == Replica::Up { from: of, stalled: None })
     }
 
     /// What `WAIT` returns for a write.
     pub(crate) fn confirmations(&self, of: Index, write: Position) -> usize {
-        self.streaming_from(of)
-            .filter(|who| self.has_write(*who, write))
-            .count()
+        self.streaming_from(of).filter(|who| self.has_write(*who, write)).count()
     }
 }

@@ -44,11 +44,7 @@ impl Fleet {
         };
         for server in &mut self.servers {
             swap(&mut server.address);
-            server
-                .follows
-                .iter_mut()
-                .chain(&mut server.saved_follows)
-                .for_each(swap);
+            server.follows.iter_mut().chain(&mut server.saved_follows).for_each(swap);
         }
         self.by_address = self.servers.iter().map(|server| server.address).zip(0..).collect();
     }

@@ -38,8 +38,7 @@ impl Fleet {
         server.paused_until = 0;
         server.failing_over = None;
         let ended = std::mem::take(&mut server.conns);
-        self.ended
-            .extend(ended.into_iter().map(|(id, conn)| (who, id, conn.owner)));
+        self.ended.extend(ended.into_iter().map(|(id, conn)| (who, id, conn.owner)));
         if let Some(until) = self.servers[who].saved_until.take() {
             self.lose_writes_after(who, until);
         }
@@ -171,10 +170,7 @@ impl Fleet {
         let server = &mut self.servers[who];
         server.files = match chance.index(4) {
             0 => Files::packaged(),
-            1 => Files {
-                dir: own.dir,
-                ..Files::packaged()
-            },
+            1 => Files { dir: own.dir, ..Files::packaged() },
             _ => own,
         };
         (server.lineage, server.second_lineage, server.offset) = (lineage, None, offset);

@@ -82,8 +82,7 @@ impl Fleet {
         let keys = change(before.keys.aged(now - before.at));
         let added = keys.count().saturating_sub(before.keys.count());
         let offset = offset + bytes.max(WRITE_BYTES_MIN) + added.saturating_sub(1) * KEY_BYTES;
-        self.ledger
-            .acknowledge(server.lineage, Content { offset, at: now, keys });
+        self.ledger.acknowledge(server.lineage, Content { offset, at: now, keys });
         let server = &mut self.servers[who];
         server.changes += keys.count().abs_diff(before.keys.count()).max(1);
         if server.written.len() == WRITTEN_MAX {
@@ -96,10 +95,7 @@ impl Fleet {
 
     /// What it has now is what it has: a link is lost, or a role changes.
     pub(super) fn freeze(&mut self, who: Index, now: u64) {
-        if let Replica::Up {
-            from,
-            stalled: Some(at),
-        } = self.servers[who].replica
+        if let Replica::Up { from, stalled: Some(at) } = self.servers[who].replica
             && !self.reaches(who, from)
         {
             self.servers[from].lost_acks.push((who, at));
@@ -159,10 +155,7 @@ impl Fleet {
             match (flows, stalled) {
                 (false, None) => {
                     self.servers[who].offset = self.offset(who, now);
-                    self.servers[who].replica = Replica::Up {
-                        from,
-                        stalled: Some(now),
-                    };
+                    self.servers[who].replica = Replica::Up { from, stalled: Some(now) };
                     self.plan(who, now + REPL_TIMEOUT_MS);
                 }
                 (true, Some(since)) => {

@@ -126,10 +126,7 @@ impl Files {
     }
 
     pub(crate) fn of(application: &str) -> Self {
-        Self {
-            config_file: format!("/etc/{application}/redis.conf"),
-            dir: format!("/var/lib/{application}"),
-        }
+        Self { config_file: format!("/etc/{application}/redis.conf"), dir: format!("/var/lib/{application}") }
     }
 }
 
@@ -260,11 +257,7 @@ impl Server {
 
     /// The value of `config_file` in INFO.
     pub(crate) fn config_file(&self) -> &str {
-        if self.no_config_file {
-            ""
-        } else {
-            &self.files.config_file
-        }
+        if self.no_config_file { "" } else { &self.files.config_file }
     }
 
     /// It takes connections and answers, sooner or later.

@@ -71,13 +71,7 @@ impl World {
             current_epoch: server.current_epoch,
             epoch: server.shard_epoch(),
             shard: server.shard_of(server.primary.unwrap_or(server.id)),
-            slots: server
-                .slots
-                .shard_of
-                .keys()
-                .copied()
-                .filter(|slot| server.claims_slot(*slot))
-                .collect(),
+            slots: server.slots.shard_of.keys().copied().filter(|slot| server.claims_slot(*slot)).collect(),
             gossip: gossip.collect(),
         })
     }
@@ -92,13 +86,7 @@ impl World {
         let last = self.arrivals.entry((at, to)).or_default();
         *last = (self.now + ms).max(*last);
         let (arrival, run_id) = (*last, self.servers[to].run_id);
-        let message = Message {
-            kind,
-            from,
-            to,
-            meant,
-            run_id,
-        };
+        let message = Message { kind, from, to, meant, run_id };
         self.push(arrival, Event::Message(message));
     }
 

@@ -57,11 +57,7 @@ impl World {
             }
         }
         let election = &mut self.servers[at].election;
-        election.manual = Some(Manual {
-            kind,
-            until: self.now + MANUAL_MS,
-            writes: None,
-        });
+        election.manual = Some(Manual { kind, until: self.now + MANUAL_MS, writes: None });
         if self.setup.is_valkey {
             election.begins_at = 0;
         }
@@ -199,9 +195,7 @@ impl World {
             server.election.begins_at = 0;
         }
         let epoch = server.epoch;
-        self.tell_of(at, || {
-            format!("is the primary of shard {shard} in epoch {epoch}: {kind:?}")
-        });
+        self.tell_of(at, || format!("is the primary of shard {shard} in epoch {epoch}: {kind:?}"));
         self.judge_promoted(at, shard, kind);
         self.broadcast(at, Kind::Ping);
     }

@@ -53,11 +53,7 @@ async fn outdated_replica_wins(operator: Arc<Operator>) {
     sim.with(|world| {
         world.arrivals.insert((TARGET, REPLICA), world.now + LATE_MS);
         let bytes = |slot| {
-            if world.slot_owner(slot) == Some(SOURCE) {
-                1_000
-            } else {
-                100
-            }
+            if world.slot_owner(slot) == Some(SOURCE) { 1_000 } else { 100 }
         };
         let slots = world.slots.counts.keys().map(|(slot, _)| (*slot, bytes(*slot)));
         world.slots.bytes = slots.collect();

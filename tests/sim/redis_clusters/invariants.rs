@@ -28,11 +28,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(shards: usize) -> Self {
-        Self {
-            promised: vec![Vec::new(); shards],
-            failed_over: vec![0; shards],
-            ..Self::default()
-        }
+        Self { promised: vec![Vec::new(); shards], failed_over: vec![0; shards], ..Self::default() }
     }
 
     pub(super) fn acknowledge(&mut self, shard: usize, epoch: u64, write: Write) {
@@ -60,12 +56,7 @@ impl World {
         if self.state.header().planned_work == PlannedWorkMode::Paused {
             self.fail("an order while planned work is paused", at);
         }
-        if self
-            .record()
-            .config
-            .settings
-            .contains(&Setting::Mode(GroupMode::Observe))
-        {
+        if self.record().config.settings.contains(&Setting::Mode(GroupMode::Observe)) {
             self.fail("an order in mode observe", at);
         }
     }

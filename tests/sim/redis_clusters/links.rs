@@ -53,11 +53,7 @@ impl Links {
     async fn connect(self, address: Address, limit: Duration) -> Result<Connection, OrderError> {
         self.sim.linger(1, 3).await;
         let (_, run_id) = self.reach(address, limit).await?;
-        Ok(Connection {
-            links: self,
-            address,
-            run_id,
-        })
+        Ok(Connection { links: self, address, run_id })
     }
 }
 
@@ -95,10 +91,7 @@ impl InstanceConnection for Ordering {
             if !may_write(info) {
                 return Err(OrderError::LeaseLost);
             }
-            connection
-                .links
-                .sim
-                .with(|world| world.decisions.add((world.now, connection.address, requests)));
+            connection.links.sim.with(|world| world.decisions.add((world.now, connection.address, requests)));
             let replies = connection.exchange(requests, limit).await;
             let Links { sim, node } = &connection.links;
             sim.may_fall(*node);

@@ -126,8 +126,7 @@ impl Sim {
 
 async fn watch(context: Arc<Context>) {
     let sim = &context.links.sim;
-    sim.until(u64::from(u32::MAX), |world| world.state.redis_cluster(NAME).is_some())
-        .await;
+    sim.until(u64::from(u32::MAX), |world| world.state.redis_cluster(NAME).is_some()).await;
     let (mut watch, mut told) = (ClusterWatch::new(name()), Vec::new());
     while let Some(pause) = watch.turn(&*context).await {
         let picture = context.redis_clusters().snapshot(&name());

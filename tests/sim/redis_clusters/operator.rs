@@ -46,10 +46,7 @@ pub(super) fn begin<F: Future<Output = ()> + Send + 'static>(sim: &Sim, story: f
             ..RedisClusterConfig::default()
         }
     });
-    let operator = Arc::new(Operator {
-        sim: sim.clone(),
-        config,
-    });
+    let operator = Arc::new(Operator { sim: sim.clone(), config });
     sim.spawn(None, async move {
         while !operator.apply(GroupMode::Manage).await {
             operator.sim.sleep(200).await;
@@ -117,8 +114,7 @@ impl Operator {
                 Wanted::Work(request) => handle_planned_request(&*context, request, None).await,
             });
         });
-        sim.until(WORK_MS, |_| reply.get().is_some() || !leader.is_alive())
-            .await;
+        sim.until(WORK_MS, |_| reply.get().is_some() || !leader.is_alive()).await;
         let reply = reply.get().cloned().unwrap_or(Err(WriteError::Unknown));
         sim.with(|world| {
             world.tell("operator", || in_words(what, &reply));
@@ -149,12 +145,7 @@ impl Operator {
             ClusterAction::Reshard(_) | ClusterAction::ReshardWith(..) => "accepted: reshard",
             other => panic!("the simulated operator never asks for {other:?}"),
         };
-        let request = ClusterRequest {
-            name: name(),
-            action,
-            reason: String::new(),
-            check: false,
-        };
+        let request = ClusterRequest { name: name(), action, reason: String::new(), check: false };
         self.plan(what, PlannedRequest::RedisCluster(request)).await
     }
 
@@ -178,8 +169,7 @@ impl Operator {
         let limit_ms = if is_stormy { STORMY_WORK_MS } else { WORK_MS };
         let is_done = self.sim.until(limit_ms, holds).await;
         if !is_done && !is_stormy {
-            self.sim
-                .with(|world| _ = world.end.get_or_insert(Err(format!("work does not end: {what}"))));
+            self.sim.with(|world| _ = world.end.get_or_insert(Err(format!("work does not end: {what}"))));
         }
         is_done
     }
@@ -234,8 +224,7 @@ impl Operator {
             return;
         };
         if self.request(ClusterAction::Promote(address)).await {
-            self.expect("promote", |world| world.is_owner(at) && world.is_idle())
-                .await;
+            self.expect("promote", |world| world.is_owner(at) && world.is_idle()).await;
         }
     }
 
@@ -279,11 +268,7 @@ impl Operator {
         let Some((_, Address { ip: host, .. })) = self.pick(|_, _| true) else {
             return;
         };
-        let request = DrainRequest {
-            hosts: BTreeSet::from([host]),
-            for_ms: 3_600_000,
-            ..DrainRequest::default()
-        };
+        let request = DrainRequest { hosts: BTreeSet::from([host]), for_ms: 3_600_000, ..DrainRequest::default() };
         self.plan("accepted: drain", PlannedRequest::Drain(request)).await;
         if sim.with(|world| world.state.drain(host).is_none()) {
             return;
@@ -362,8 +347,7 @@ impl Operator {
         }
         let has_majority = |world: &World| world.serving_shards() > setup.shards / 2;
         if self.take_over(BTreeSet::new(), has_majority).await {
-            self.expect("takeover", |world| world.serving_shards() == setup.shards)
-                .await;
+            self.expect("takeover", |world| world.serving_shards() == setup.shards).await;
         }
         sim.linger(0, 5_000).await;
         sim.with(|world| dead.iter().for_each(|at| world.start(*at)));
@@ -394,8 +378,7 @@ impl Operator {
         loop {
             // Most pauses begin between two steps of some work.
             let (revision, entries) = (sim.with(|world| world.state.revision()), sim.within(2, 40));
-            sim.sleep_unless(60_000, |world| world.state.revision() >= revision + entries)
-                .await;
+            sim.sleep_unless(60_000, |world| world.state.revision() >= revision + entries).await;
             if sim.with(|world| world.is_quiet || world.setup.is_gentle) {
                 return;
             }
@@ -416,8 +399,7 @@ impl Operator {
         let sim = &self.sim;
         while sim.with(|world| world.setup.is_stormy) {
             let (revision, entries) = (sim.with(|world| world.state.revision()), sim.within(1, 8));
-            sim.sleep_unless(30_000, |world| world.state.revision() >= revision + entries)
-                .await;
+            sim.sleep_unless(30_000, |world| world.state.revision() >= revision + entries).await;
             sim.linger(0, 150).await;
             if sim.with(|world| world.is_quiet) {
                 return;
@@ -481,9 +463,7 @@ impl Operator {
         self.close_all().await;
         self.sim.with(|world| {
             if let Some(slot) = world.unsettled_slot() {
-                world
-                    .end
-                    .get_or_insert(Err(format!("slot {slot} is not closed with its keys")));
+                world.end.get_or_insert(Err(format!("slot {slot} is not closed with its keys")));
             }
             for shard in 0..world.setup.shards {
                 if let Some(owner) = world.owner(shard) {

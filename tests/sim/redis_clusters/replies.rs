@@ -41,8 +41,7 @@ impl World {
             ["CLUSTER", order @ ..] => {
                 self.tell_of(at, || format!("gets {}", words.join(" ").replace(&"0".repeat(36), "")));
                 self.judge_order(at);
-                self.obey(at, order)
-                    .map_or_else(Reply::error, |()| Reply::Simple("OK".into()))
+                self.obey(at, order).map_or_else(Reply::error, |()| Reply::Simple("OK".into()))
             }
             _ => panic!("the simulated Redis Cluster does not know {words:?}"),
         }

@@ -211,9 +211,7 @@ impl World {
     }
 
     pub(super) fn servers_where(&self, is_meant: impl Fn(&Server) -> bool) -> Vec<Index> {
-        (0..self.servers.len())
-            .filter(|at| is_meant(&self.servers[*at]))
-            .collect()
+        (0..self.servers.len()).filter(|at| is_meant(&self.servers[*at])).collect()
     }
 
     pub(super) fn servers_on(&self, host: IpAddr) -> Vec<Index> {
@@ -267,10 +265,7 @@ impl World {
         let Some(shard) = server.claim().filter(|_| is_open) else {
             return;
         };
-        let write = Write {
-            serial: self.serial(),
-            at: self.now,
-        };
+        let write = Write { serial: self.serial(), at: self.now };
         self.servers[at].data.push(write);
         self.ledger.acknowledge(shard, self.servers[at].epoch, write);
     }
@@ -304,10 +299,7 @@ impl World {
         server.data.extend(arrived);
         (server.replid, server.replid2, server.copy_of) = (replid, replid2, shard);
         server.fed_at = Some(now);
-        server.link = Some(Link {
-            copied_at: None,
-            ..link
-        });
+        server.link = Some(Link { copied_at: None, ..link });
     }
 
     fn connect(&mut self, at: Index) {

@@ -23,19 +23,13 @@ impl Operator {
         let sim = &self.sim;
         sim.with(|world| {
             let slots = Vec::from_iter(world.slots.counts.keys().map(|(slot, _)| *slot));
-            world.slots.bytes = slots
-                .into_iter()
-                .map(|slot| (slot, 100 << world.chance.index(5)))
-                .collect();
+            world.slots.bytes = slots.into_iter().map(|slot| (slot, 100 << world.chance.index(5))).collect();
         });
         let migration = MigrationOptions {
             rate: "10kb".parse().ok().filter(|_| sim.now().is_multiple_of(7)),
             key_by_key: sim.now().is_multiple_of(5),
         };
-        if !self
-            .request(ClusterAction::ReshardWith(BalanceMetric::Memory, migration))
-            .await
-        {
+        if !self.request(ClusterAction::ReshardWith(BalanceMetric::Memory, migration)).await {
             return;
         }
         let (mut dead, mut waited_ms) = (None, 0);
@@ -59,8 +53,7 @@ impl Operator {
         sim.with(|world| dead.iter().for_each(|at| world.start(*at)));
         self.settle().await;
         if sim.with(|world| world.setup.is_gentle) {
-            self.expect("closed slots", |world| world.unsettled_slot().is_none())
-                .await;
+            self.expect("closed slots", |world| world.unsettled_slot().is_none()).await;
         }
     }
 
@@ -68,9 +61,7 @@ impl Operator {
     pub(super) async fn leave_open(&self) {
         let opened = self.sim.with(|world| {
             let (slot, _) = *world.chance.pick(&Vec::from_iter(world.slots.counts.keys().copied()));
-            let from = world
-                .slot_owner(slot)
-                .filter(|_| world.is_idle() && world.unsettled_slot().is_none())?;
+            let from = world.slot_owner(slot).filter(|_| world.is_idle() && world.unsettled_slot().is_none())?;
             let is_other = |server: &Server| server.runs() && server.claim().is_some() && !server.claims_slot(slot);
             let to = world.pick_server(|_, server| is_other(server))?;
             let ids = [from, to].map(|at| Some(world.servers[at].id));
@@ -96,9 +87,7 @@ impl Operator {
             let Some(slot) = self.sim.with(|world| world.unsettled_slot()) else {
                 break;
             };
-            let keep = self
-                .sim
-                .with(|world| Some(world.servers[world.slot_owner(slot)?].address));
+            let keep = self.sim.with(|world| Some(world.servers[world.slot_owner(slot)?].address));
             let keep = keep.filter(|_| round > 0);
             self.sim.with(|world| world.slots.may_overwrite |= keep.is_some());
             self.request(ClusterAction::Close { keep }).await;

@@ -72,23 +72,14 @@ impl Server {
     }
 
     pub(super) fn keys_in(&self, slot: u16) -> Vec<Key> {
-        self.slots
-            .keys
-            .range((slot, 0)..=(slot, u8::MAX))
-            .map(|(key, _)| *key)
-            .collect()
+        self.slots.keys.range((slot, 0)..=(slot, u8::MAX)).map(|(key, _)| *key).collect()
     }
 
     /// The words of `CLUSTER NODES` for the slots of a node.
     pub(super) fn slot_words(&self, id: Id) -> String {
         let (mut text, shards) = (String::new(), self.owners.len());
         if let Some(shard) = self.shard_of(id) {
-            _ = write!(
-                text,
-                " {}-{}",
-                first_slot(shard, shards),
-                first_slot(shard + 1, shards) - SLOTS_OF_SHARD - 1
-            );
+            _ = write!(text, " {}-{}", first_slot(shard, shards), first_slot(shard + 1, shards) - SLOTS_OF_SHARD - 1);
             let own = self.slots.shard_of.iter().filter(|(_, its)| **its == shard);
             own.for_each(|(slot, _)| _ = write!(text, " {slot}"));
         }
@@ -111,16 +102,10 @@ impl World {
         let shards = self.setup.shards;
         let last = |shard| (1..=SLOTS_OF_SHARD).map(move |back| (first_slot(shard + 1, shards) - back, shard));
         let shard_of = BTreeMap::from_iter((0..shards).flat_map(last));
-        let keys = shard_of
-            .keys()
-            .flat_map(|slot| (0..KEYS_OF_SLOT).map(|number| ((*slot, number), 0)));
+        let keys = shard_of.keys().flat_map(|slot| (0..KEYS_OF_SLOT).map(|number| ((*slot, number), 0)));
         self.slots.counts = keys.collect();
         for server in self.servers.iter_mut().filter(|server| server.copy_of.is_some()) {
-            let own = self
-                .slots
-                .counts
-                .iter()
-                .filter(|((slot, _), _)| Some(shard_of[slot]) == server.copy_of);
+            let own = self.slots.counts.iter().filter(|((slot, _), _)| Some(shard_of[slot]) == server.copy_of);
             server.slots.keys = Arc::new(own.map(|(key, count)| (*key, *count)).collect());
             server.slots.shard_of.clone_from(&shard_of);
         }
@@ -129,10 +114,7 @@ impl World {
     /// The running node whose claim to a slot wins.
     pub(super) fn slot_owner(&self, slot: u16) -> Option<Index> {
         let claimants = self.servers_where(|server| server.claims_slot(slot));
-        let owner = claimants
-            .into_iter()
-            .filter(|at| self.is_owner(*at))
-            .max_by_key(|at| self.servers[*at].epoch);
+        let owner = claimants.into_iter().filter(|at| self.is_owner(*at)).max_by_key(|at| self.servers[*at].epoch);
         owner.filter(|at| self.servers[*at].runs())
     }
 
@@ -140,12 +122,7 @@ impl World {
         change(Arc::make_mut(&mut self.servers[at].slots.keys));
         let (keys, run_id) = (self.servers[at].slots.keys.clone(), self.servers[at].run_id);
         let is_its = |server: &&mut Server| server.link.is_some_and(|link| (link.to, link.run_id) == (at, run_id));
-        for replica in self
-            .servers
-            .iter_mut()
-            .filter(is_its)
-            .filter(|server| server.is_in_sync())
-        {
+        for replica in self.servers.iter_mut().filter(is_its).filter(|server| server.is_in_sync()) {
             replica.slots.keys = keys.clone();
         }
     }
@@ -220,8 +197,7 @@ impl World {
         let is_held = self.setup.is_gentle && is_ours;
         let is_open = !before.marks.is_empty() && !is_held;
         self.slots.is_unsure |= before.keys != own.keys || is_open;
-        self.coverage
-            .add("promoted: with open slots", u64::from(!before.marks.is_empty()));
+        self.coverage.add("promoted: with open slots", u64::from(!before.marks.is_empty()));
         if self.setup.is_valkey {
             self.inherit_marks(at, former.id, before.marks.clone());
         }
@@ -231,11 +207,7 @@ impl World {
     fn inherit_marks(&mut self, at: Index, former: Id, marks: BTreeMap<u16, Mark>) {
         let successor = self.servers[at].id;
         self.servers[at].slots.marks = marks;
-        for mark in self
-            .servers
-            .iter_mut()
-            .flat_map(|server| server.slots.marks.values_mut())
-        {
+        for mark in self.servers.iter_mut().flat_map(|server| server.slots.marks.values_mut()) {
             let (Mark::Migrating(other) | Mark::Importing(other)) = mark;
             if *other == former {
                 *other = successor;
@@ -259,9 +231,7 @@ impl World {
                 return Some(Reply::Integer(server.keys_in(number(slot)).len() as i64));
             }
             ["CLUSTER", "GETKEYSINSLOT", slot, _] => {
-                return Some(Reply::Array(Reply::bulks(
-                    server.keys_in(number(slot)).into_iter().map(name),
-                )));
+                return Some(Reply::Array(Reply::bulks(server.keys_in(number(slot)).into_iter().map(name))));
             }
             ["MEMORY", "USAGE", name, ..] => {
                 let bytes = self.slots.bytes.get(&key(name)?.0).map_or(100, |bytes| *bytes as i64);
@@ -277,21 +247,14 @@ impl World {
             ["CLUSTER", "GETSLOTMIGRATIONS"] | ["CLUSTER", "MIGRATION", "STATUS", _] => {
                 return Some(self.migration_list(at));
             }
-            [
-                "CLUSTER",
-                "SETSLOT" | "BUMPEPOCH" | "MIGRATION" | "MIGRATESLOTS" | "CANCELSLOTMIGRATIONS",
-                ..,
-            ]
+            ["CLUSTER", "SETSLOT" | "BUMPEPOCH" | "MIGRATION" | "MIGRATESLOTS" | "CANCELSLOTMIGRATIONS", ..]
             | ["CLIENT", "PAUSE" | "UNPAUSE", ..]
             | ["MIGRATE" | "UNLINK", ..] => words,
             _ => return None,
         };
         self.tell_of(at, || format!("gets {}", words.join(" ").replace(&"0".repeat(36), "")));
         self.judge_order(at);
-        Some(
-            self.obey_about_slots(at, order)
-                .map_or_else(Reply::error, |()| Reply::OK),
-        )
+        Some(self.obey_about_slots(at, order).map_or_else(Reply::error, |()| Reply::OK))
     }
 
     fn obey_about_slots(&mut self, at: Index, order: &[&str]) -> Result<(), &'static str> {
@@ -319,20 +282,11 @@ impl World {
                 self.begin_migration(self.slot_owner(slots[0]), Some(at), slots)?;
             }
             ["CLUSTER", "MIGRATESLOTS", _, ends @ .., "NODE", to] => {
-                self.begin_migration(
-                    Some(at),
-                    self.servers_where(|server| server.id == id(to)).pop(),
-                    slots(ends),
-                )?;
+                self.begin_migration(Some(at), self.servers_where(|server| server.id == id(to)).pop(), slots(ends))?;
             }
             _ => {
-                let own = self
-                    .slots
-                    .migrations
-                    .iter_mut()
-                    .filter(|one| one.ends.iter().any(|(end, _)| *end == at));
-                own.filter(|one| one.end.is_none_or(|end| end == "failed"))
-                    .for_each(|one| one.end = Some("cancelled"));
+                let own = self.slots.migrations.iter_mut().filter(|one| one.ends.iter().any(|(end, _)| *end == at));
+                own.filter(|one| one.end.is_none_or(|end| end == "failed")).for_each(|one| one.end = Some("cancelled"));
             }
         }
         Ok(())
@@ -374,10 +328,7 @@ impl World {
         let Some(((slot, _), _)) = keys.first() else {
             return Ok(());
         };
-        let to = self
-            .server_at(address)
-            .filter(|to| self.servers[*to].runs())
-            .ok_or("IOERR error or timeout")?;
+        let to = self.server_at(address).filter(|to| self.servers[*to].runs()).ok_or("IOERR error or timeout")?;
         let (taker, mut is_busy) = (&self.servers[to], false);
         match taker.slots.marks.get(slot) {
             Some(Mark::Importing(_)) => {}
@@ -449,22 +400,11 @@ impl World {
 
     /// Both products are read alike, apart from the node at which a migration is led.
     fn migration_list(&self, at: Index) -> Reply {
-        let operations = if self.setup.is_valkey {
-            ["EXPORT", "IMPORT"]
-        } else {
-            ["migrate", "import"]
-        };
+        let operations = if self.setup.is_valkey { ["EXPORT", "IMPORT"] } else { ["migrate", "import"] };
         let own = self.slots.migrations.iter().filter_map(|one| {
             let side = one.ends.iter().position(|end| *end == (at, self.servers[at].run_id))?;
             let slots = Vec::from_iter(one.slots.iter().map(u16::to_string)).join(" ");
-            let words = [
-                "slots",
-                &slots,
-                "operation",
-                operations[side],
-                "state",
-                one.end.unwrap_or("streaming"),
-            ];
+            let words = ["slots", &slots, "operation", operations[side], "state", one.end.unwrap_or("streaming")];
             Some(Reply::Array(Reply::bulks(words)))
         });
         Reply::Array(own.collect())
@@ -486,10 +426,6 @@ impl World {
                     && has_right_keys
             })
         };
-        self.slots
-            .counts
-            .keys()
-            .map(|(slot, _)| *slot)
-            .find(|slot| !is_settled(slot))
+        self.slots.counts.keys().map(|(slot, _)| *slot).find(|slot| !is_settled(slot))
     }
 }

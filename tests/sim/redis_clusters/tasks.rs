@@ -40,12 +40,7 @@ impl Task {
         }
         let waker = Waker::from(self.woken.clone());
         let is_alive = self.node.as_ref().is_none_or(|node| node.is_alive());
-        is_alive
-            && self
-                .future
-                .as_mut()
-                .poll(&mut task::Context::from_waker(&waker))
-                .is_pending()
+        is_alive && self.future.as_mut().poll(&mut task::Context::from_waker(&waker)).is_pending()
     }
 }
 
@@ -72,11 +67,7 @@ impl Sim {
     }
 
     pub(super) fn spawn(&self, node: Option<Arc<Context>>, future: impl Future<Output = ()> + Send + 'static) {
-        let task = Task {
-            node,
-            future: Box::pin(future),
-            woken: Arc::new(Woken(AtomicBool::new(true))),
-        };
+        let task = Task { node, future: Box::pin(future), woken: Arc::new(Woken(AtomicBool::new(true))) };
         self.with(|world| world.spawned.push(task));
     }
 

@@ -169,11 +169,7 @@ impl World {
                 (server.primary, server.copy_of) = ((place > 0).then_some(primary), Some(shard));
                 (server.epoch, server.current_epoch) = (shard as u64 + 1, setup.shards as u64);
                 server.data.push(Write { serial: 0, at: 0 });
-                let peer = Peer {
-                    primary: server.primary,
-                    epoch: server.epoch,
-                    ..Peer::new(server.address, START)
-                };
+                let peer = Peer { primary: server.primary, epoch: server.epoch, ..Peer::new(server.address, START) };
                 peers.insert(server.id, peer);
             }
         }
@@ -190,17 +186,10 @@ impl World {
     }
 
     fn found_cluster(&mut self) {
-        let node = |id: NodeId| Node {
-            address: format!("10.0.0.{id}:26379"),
-            ..Node::default()
-        };
+        let node = |id: NodeId| Node { address: format!("10.0.0.{id}:26379"), ..Node::default() };
         let nodes = NODES.into_iter().map(|id| (id, node(id))).collect();
         let change = PlannedWorkChange::Switch(PlannedWorkMode::On);
-        for command in [
-            Command::Nodes { nodes },
-            Command::Raise { level: LEVEL },
-            Command::Planned { change },
-        ] {
+        for command in [Command::Nodes { nodes }, Command::Raise { level: LEVEL }, Command::Planned { change }] {
             assert!(self.commit(command).is_done());
         }
     }

@@ -139,11 +139,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn replay(simulator: &Simulator, seed: u64, options: &Options) -> Result<(), String> {
-    let run = if options.twice {
-        simulator.run_and_replay(seed)
-    } else {
-        (simulator.run)(seed, Story::kept())
-    };
+    let run = if options.twice { simulator.run_and_replay(seed) } else { (simulator.run)(seed, Story::kept()) };
     run.story.iter().for_each(|line| println!("{line}"));
     run.result
 }
@@ -168,10 +164,7 @@ fn sweep(simulator: &Simulator, options: &Options) -> Result<(), String> {
     for (situation, (seeds, example)) in &report.reached {
         println!("{seeds:>8} {situation} (seed {example})");
     }
-    for goal in (simulator.goals)()
-        .iter()
-        .filter(|goal| !report.reached.contains_key(*goal))
-    {
+    for goal in (simulator.goals)().iter().filter(|goal| !report.reached.contains_key(*goal)) {
         println!("{:>8} {goal}", 0);
     }
     sweep.print_summary(&report);

@@ -26,11 +26,7 @@ impl History {
                 (Err(why), Some(expected)) => why.starts_with(expected),
                 (result, expected) => result.is_ok() && expected.is_none(),
             };
-            let why = format!(
-                "expected the failure {:?}, and found {:?}",
-                self.fails_with,
-                result.err()
-            );
+            let why = format!("expected the failure {:?}, and found {:?}", self.fails_with, result.err());
             (!is_expected).then_some((timing, why))
         })
     }

@@ -12,10 +12,7 @@ pub(super) struct Progress {
 impl Progress {
     #[expect(clippy::disallowed_methods, reason = "a sweep takes real time")]
     pub(super) fn start() -> Self {
-        Self {
-            started: Instant::now(),
-            next_report: INTERVAL,
-        }
+        Self { started: Instant::now(), next_report: INTERVAL }
     }
 
     pub(super) fn elapsed(&self) -> Duration {

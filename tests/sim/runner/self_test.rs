@@ -71,10 +71,7 @@ fn timeout() {
 }
 
 fn missed_goal() {
-    let shorter = Simulator {
-        seeds: REACHES_COMMON - 1,
-        ..TOY
-    };
+    let shorter = Simulator { seeds: REACHES_COMMON - 1, ..TOY };
     assert!(verdict(&Sweep::fixed(&shorter)).unwrap_err().contains("common"));
 }
 
@@ -86,30 +83,16 @@ fn rare_goal() {
 
 fn panicking_seed() {
     let why = verdict_of("990..1010").unwrap_err();
-    assert!(
-        why.contains("toy --seed 1000: panicked") && why.contains("boom"),
-        "{why}"
-    );
+    assert!(why.contains("toy --seed 1000: panicked") && why.contains("boom"), "{why}");
 }
 
 fn history() {
-    let surprise = |fails_with, run| {
-        History {
-            name: "toy",
-            fails_with,
-            run,
-        }
-        .surprise()
-        .map(|(timing, _)| timing)
-    };
+    let surprise = |fails_with, run| History { name: "toy", fails_with, run }.surprise().map(|(timing, _)| timing);
     let always: fn(u64, Story) -> Run = |_, story| run(PANICS, story);
     assert_eq!(surprise(Some("panicked"), always), None);
     assert_eq!(surprise(Some("another invariant"), always), Some(1));
     assert_eq!(surprise(None, always), Some(1));
-    assert_eq!(
-        surprise(Some("panicked"), |timing, story| run(PANICS - 1 + timing, story)),
-        Some(2)
-    );
+    assert_eq!(surprise(Some("panicked"), |timing, story| run(PANICS - 1 + timing, story)), Some(2));
     assert_eq!(surprise(None, run), None);
 }
 

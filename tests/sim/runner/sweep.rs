@@ -54,10 +54,7 @@ impl<'a> Sweep<'a> {
     pub(super) fn fixed(simulator: &'a Simulator) -> Self {
         let mut goals = (simulator.goals)();
         goals.retain(|goal| !simulator.rare_goals.contains(goal));
-        Self {
-            goals,
-            ..Self::new(simulator, simulator.fixed_seeds())
-        }
+        Self { goals, ..Self::new(simulator, simulator.fixed_seeds()) }
     }
 
     pub(super) fn new(simulator: &'a Simulator, seeds: Seeds) -> Self {
@@ -149,11 +146,7 @@ impl<'a> Sweep<'a> {
         let seeds = |situation| report.reached.get(situation).map_or(0, |(seeds, _)| *seeds);
         for Share { part, whole, one_in } in self.simulator.shares.iter().filter(|_| !self.goals.is_empty()) {
             if seeds(part) * one_in < seeds(whole) {
-                return Err(format!(
-                    "only {} of {} seeds reached {part:?}",
-                    seeds(part),
-                    seeds(whole)
-                ));
+                return Err(format!("only {} of {} seeds reached {part:?}", seeds(part), seeds(whole)));
             }
         }
         Ok(())

@@ -29,9 +29,7 @@ pub(crate) fn all() -> Vec<Trial> {
         if simulator.name == "groups" {
             for (seed, failure) in FAILING_SEEDS {
                 let test = name(&format!("expected_failure_seed_{seed}"));
-                trials.push(test_in_thread(test, move || {
-                    check_failing_seed(simulator, seed, failure)
-                }));
+                trials.push(test_in_thread(test, move || check_failing_seed(simulator, seed, failure)));
             }
         }
         for history in simulator.histories {

@@ -41,16 +41,9 @@ impl Simulation {
         let loaded_at = self.core.fleet.servers.iter().map(|server| server.loading_until).max();
         let started_at = started_at.max(loaded_at.filter(|_| self.core.settings.has_large_data()));
         let started_ms = started_at.unwrap_or_default().saturating_sub(self.quiet.since);
-        let stage = Stage {
-            core: &self.core,
-            nodes: &self.nodes,
-            clients: &self.clients,
-        };
+        let stage = Stage { core: &self.core, nodes: &self.nodes, clients: &self.clients };
         let wall = self.nodes.iter().map(|node| node.wall(&self.core)).min();
-        self.quiet.lawful_ms = self
-            .quiet
-            .lawful_ms
-            .max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
+        self.quiet.lawful_ms = self.quiet.lawful_ms.max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
         let limit = QUIET_MS + started_ms + self.quiet.lawful_ms;
         let operator_ms = self.operator_arrives_ms(limit);
         let judged = self.core.judged.borrow().clone();
@@ -104,9 +97,7 @@ impl Simulation {
         };
         let waited_ms = self.core.now - lost_at;
         if waited_ms > self.core.settings.groups[0].down_after_ms + FOR_GOOD_MS {
-            return Err(format!(
-                "writes are back in time: none {waited_ms} ms after hosts failed for good"
-            ));
+            return Err(format!("writes are back in time: none {waited_ms} ms after hosts failed for good"));
         }
         Ok(())
     }
@@ -132,17 +123,12 @@ impl Simulation {
         let known = now + self.core.leader_applies_ms();
         let term = self.core.log.entries.last().map_or(0, |last| last.term);
         for fact in facts {
-            if let Fact::PlannedMove {
-                group, term, applied, ..
-            } = fact
+            if let Fact::PlannedMove { group, term, applied, .. } = fact
                 && let Some(group) = applied.group(*group)
             {
                 self.clients.histories.moves_by_plan(group, *term);
             }
-            if let Fact::Committed {
-                command, before, after, ..
-            } = fact
-            {
+            if let Fact::Committed { command, before, after, .. } = fact {
                 let entry = (command.as_ref(), term);
                 self.clients.histories.committed(entry, before, after, (now, known));
             }
@@ -162,12 +148,8 @@ impl Simulation {
         for name in histories.names() {
             histories.ends_as(&name, state.group_named(&name).map(AsRef::as_ref), now);
         }
-        self.core
-            .coverage
-            .add("operator: operations in an order", histories.length() as u64);
-        histories
-            .check()
-            .map_err(|why| format!("what operators heard has no order: {why}"))
+        self.core.coverage.add("operator: operations in an order", histories.length() as u64);
+        histories.check().map_err(|why| format!("what operators heard has no order: {why}"))
     }
 
     /// Ends the story of a failed run with the state of the groups, the leader and the instances.
@@ -182,19 +164,13 @@ impl Simulation {
         }
         for node in &self.nodes {
             for group in state.groups() {
-                let memory = node
-                    .leader
-                    .as_ref()
-                    .and_then(|leader| leader.engine.planner_state(group.id));
+                let memory = node.leader.as_ref().and_then(|leader| leader.engine.planner_state(group.id));
                 let Some(memory) = memory else { continue };
                 let text = self.core.named(&format!("group {}: {memory:?}", group.id));
                 self.core.tell_node(node.id, || text);
                 for (address, seen) in node.seen.0.get(&group.id).into_iter().flatten() {
                     let read_ms = seen.last_info_at.map(|at| self.core.now - at.0);
-                    let text = format!(
-                        "{address}: {:?}, {:?}, INFO is {read_ms:?} ms old",
-                        seen.verdict, seen.link
-                    );
+                    let text = format!("{address}: {:?}, {:?}, INFO is {read_ms:?} ms old", seen.verdict, seen.link);
                     let text = self.core.named(&text);
                     self.core.tell_node(node.id, || text);
                 }

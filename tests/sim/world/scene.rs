@@ -24,11 +24,7 @@ pub(crate) struct Stage<'a> {
 
 impl Simulation {
     pub(crate) const fn stage(&self) -> Stage<'_> {
-        Stage {
-            core: &self.core,
-            nodes: self.nodes.as_slice(),
-            clients: &self.clients,
-        }
+        Stage { core: &self.core, nodes: self.nodes.as_slice(), clients: &self.clients }
     }
 }
 
@@ -150,11 +146,7 @@ impl Scene for Stage<'_> {
     fn complaint(&self, group: &Group) -> Option<String> {
         let status = self.read_status(|input| GroupStatus::new(input, group))?;
         let degraded = status.confirmed_writes.map(|confirmed| confirmed.degraded);
-        Some(
-            format!("{} {}", status.condition.reason, degraded.unwrap_or_default())
-                .trim()
-                .to_owned(),
-        )
+        Some(format!("{} {}", status.condition.reason, degraded.unwrap_or_default()).trim().to_owned())
     }
 
     fn findings(&self) -> Vec<Finding> {

@@ -41,9 +41,7 @@ pub(crate) fn make_instances(core: &mut Core) {
             if let Some(workloads) = core.settings.workloads {
                 core.fleet.workload = workloads.workload;
                 server.saves = workloads.saves;
-                server.host = workloads
-                    .has_names
-                    .then(|| format!("{}.test", server.name.to_lowercase()));
+                server.host = workloads.has_names.then(|| format!("{}.test", server.name.to_lowercase()));
             }
             server.started_at = START - 1_000_000;
             if core.settings.has_odd_instances {
@@ -67,10 +65,7 @@ pub(crate) fn make_instances(core: &mut Core) {
             if let Some((address, index)) = primary {
                 server.follows = Some(address);
                 server.saved_follows = Some(address);
-                server.replica = Replica::Up {
-                    from: index,
-                    stalled: None,
-                };
+                server.replica = Replica::Up { from: index, stalled: None };
             }
             let index = core.fleet.add(server);
             if primary.is_none() {
@@ -161,22 +156,11 @@ fn found_regions(core: &mut Core) {
             ("a".to_owned(), hosts(|member| [1, 4].contains(*member), true)),
             ("n".to_owned(), hosts(|member| [2, 3, 5].contains(*member), false)),
         ]),
-        regions: BTreeMap::from([
-            ("bj".to_owned(), vec!["a".to_owned()]),
-            ("nj".to_owned(), vec!["n".to_owned()]),
-        ]),
+        regions: BTreeMap::from([("bj".to_owned(), vec!["a".to_owned()]), ("nj".to_owned(), vec!["n".to_owned()])]),
         ..AppliedFile::default()
     };
-    let change = FleetChange {
-        file: Some(file),
-        ..FleetChange::default()
-    };
-    core.found(
-        Command::ApplyFleet {
-            change: Box::new(change),
-        },
-        WALL + START,
-    );
+    let change = FleetChange { file: Some(file), ..FleetChange::default() };
+    core.found(Command::ApplyFleet { change: Box::new(change) }, WALL + START);
 }
 
 fn found_groups(core: &mut Core) {
@@ -191,22 +175,14 @@ fn found_groups(core: &mut Core) {
         wall,
     );
     core.found(Command::Raise { level: LEVEL }, wall);
-    let nodes: Members = (1..=core.settings.nodes)
-        .map(|id| (id, peer(id, NodeRole::Voter)))
-        .collect();
+    let nodes: Members = (1..=core.settings.nodes).map(|id| (id, peer(id, NodeRole::Voter))).collect();
     core.log.members = nodes.clone();
     core.found(Command::Nodes { nodes }, wall);
     for (ordinal, group) in core.settings.groups.clone().iter().enumerate() {
         let primary: Address = format!("10.0.{ordinal}.1:6379").parse().unwrap();
         let name = group_name(ordinal);
         core.found(
-            Command::Monitor {
-                host: None,
-                name: name.clone(),
-                primary,
-                quorum: group.quorum,
-                settings: Vec::new(),
-            },
+            Command::Monitor { host: None, name: name.clone(), primary, quorum: group.quorum, settings: Vec::new() },
             wall,
         );
         if core.settings.warm {
@@ -220,17 +196,9 @@ fn found_groups(core: &mut Core) {
             Setting::ParallelSyncs(group.parallel_syncs),
             Setting::RefusedAfterMs(group.refused_after_ms),
             Setting::RebootDownAfterMs(group.reboot_down_after_ms),
-            Setting::Identity(if group.strict {
-                IdentityPolicy::Strict
-            } else {
-                IdentityPolicy::Open
-            }),
+            Setting::Identity(if group.strict { IdentityPolicy::Strict } else { IdentityPolicy::Open }),
             Setting::FailoverRegion(FailoverRegion::Any),
-            Setting::Mode(if group.observe {
-                GroupMode::Observe
-            } else {
-                GroupMode::Manage
-            }),
+            Setting::Mode(if group.observe { GroupMode::Observe } else { GroupMode::Manage }),
         ];
         if group.busy_down_after_ms > 0 {
             settings.push(Setting::BusyDownAfterMs(group.busy_down_after_ms));
@@ -239,13 +207,7 @@ fn found_groups(core: &mut Core) {
         settings.extend(wait_ms.map(Setting::AcceptLossAfterMs));
         settings
             .extend((core.settings.confirming > 0).then_some(Setting::ConfirmingReplicas(core.settings.confirming)));
-        core.found(
-            Command::Set {
-                name: name.clone(),
-                settings,
-            },
-            wall,
-        );
+        core.found(Command::Set { name: name.clone(), settings }, wall);
     }
 }
 
@@ -261,10 +223,7 @@ fn name_members(core: &mut Core, name: &GroupName, wall: u64) {
     if hosts.is_empty() {
         return;
     }
-    let settings = vec![
-        SharedSetting::ResolveHostnames(true),
-        SharedSetting::AnnounceHostnames(true),
-    ];
+    let settings = vec![SharedSetting::ResolveHostnames(true), SharedSetting::AnnounceHostnames(true)];
     core.found(Command::Share { settings }, wall);
     let (group, on) = (group.id, core.log.state().group(group.id).unwrap().version);
     core.found(Command::Name { group, on, hosts }, wall);
@@ -289,10 +248,7 @@ pub(crate) fn pool_request(groups: usize, weight: u64) -> String {
 pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64) {
     let state = core.log.state();
     let group = state.group_named(name.as_str()).unwrap();
-    let lineage = |lineage: u32| Lineage {
-        replid: format!("{lineage:040x}").into(),
-        replid2: None,
-    };
+    let lineage = |lineage: u32| Lineage { replid: format!("{lineage:040x}").into(), replid2: None };
     let has_ids = !core.settings.version.starts_with('2');
     let own = core.fleet.servers.iter().filter(|server| server.home == Some(ordinal));
     let members: BTreeMap<Address, ReplicatedMember> = own
@@ -319,10 +275,6 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
             (server.address, info)
         })
         .collect();
-    let command = Command::Learn {
-        group: group.id,
-        on: group.version,
-        members,
-    };
+    let command = Command::Learn { group: group.id, on: group.version, members };
     core.found(command, wall);
 }

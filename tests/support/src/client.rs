@@ -55,11 +55,7 @@ impl Value {
     pub fn field(&self, name: &str) -> Option<&str> {
         let found = match self {
             Self::Map(pairs) => pairs.iter().find(|(key, _)| key.text() == name).map(|(_, value)| value),
-            _ => self
-                .items()
-                .chunks(2)
-                .find(|pair| pair[0].text() == name)
-                .and_then(|pair| pair.get(1)),
+            _ => self.items().chunks(2).find(|pair| pair[0].text() == name).and_then(|pair| pair.get(1)),
         };
         found.map(Self::text)
     }
@@ -107,23 +103,18 @@ impl Client {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(patience))?;
         stream.set_write_timeout(Some(patience))?;
-        Ok(Self {
-            reader: BufReader::new(stream),
-        })
+        Ok(Self { reader: BufReader::new(stream) })
     }
 
     /// The other end of a connection: what it reads are requests.
     pub fn accepted(stream: TcpStream) -> Self {
-        Self {
-            reader: BufReader::new(stream),
-        }
+        Self { reader: BufReader::new(stream) }
     }
 
     /// Asks and fails the test when there is no answer.
     #[track_caller]
     pub fn call(&mut self, words: &[&str]) -> Value {
-        self.try_call(words)
-            .unwrap_or_else(|error| panic!("{words:?}: {error}"))
+        self.try_call(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
     pub fn try_call(&mut self, words: &[&str]) -> io::Result<Value> {
@@ -171,10 +162,7 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
-        Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "the server keeps the connection",
-        ))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "the server keeps the connection"))
     }
 
     pub fn read(&mut self) -> io::Result<Value> {
@@ -224,9 +212,7 @@ impl Client {
         if self.reader.read_line(&mut line)? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the server"));
         }
-        line.strip_suffix("\r\n")
-            .map(str::to_owned)
-            .ok_or_else(|| broken(&line))
+        line.strip_suffix("\r\n").map(str::to_owned).ok_or_else(|| broken(&line))
     }
 
     fn bulk(&mut self, length: usize) -> io::Result<String> {

@@ -18,19 +18,12 @@ impl Cluster {
     /// The nodes of a cluster, none of them started.
     pub fn prepare(world: &Lab, count: usize) -> Self {
         let ports: Vec<u16> = (0..count).map(|_| world.port()).collect();
-        let peers: Vec<String> = (1..)
-            .zip(&ports)
-            .map(|(id, port)| format!("{id}=127.0.0.1:{port}"))
-            .collect();
+        let peers: Vec<String> = (1..).zip(&ports).map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
         let peers = peers.join(",");
         let nodes = (1..)
             .zip(&ports)
             .map(|(id, port)| {
-                let options = NodeOptions {
-                    id,
-                    port: *port,
-                    words: vec!["--peers".to_owned(), peers.clone()],
-                };
+                let options = NodeOptions { id, port: *port, words: vec!["--peers".to_owned(), peers.clone()] };
                 Node::new(world, options)
             })
             .collect();
@@ -63,9 +56,7 @@ impl Cluster {
     #[track_caller]
     pub fn leader(&mut self) -> usize {
         wait_for("all running nodes agree on the leader", SOON, || {
-            let running: Vec<usize> = (0..self.nodes.len())
-                .filter(|at| self.nodes[*at].is_running())
-                .collect();
+            let running: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_running()).collect();
             let leaders: Vec<String> = running.iter().map(|at| self.nodes[*at].info("raft_leader")).collect();
             let first = leaders.first()?.parse::<u64>().ok()?;
             let agreed = leaders.iter().all(|leader| *leader == first.to_string());
@@ -98,11 +89,7 @@ impl Cluster {
     #[track_caller]
     pub fn wait_healthy(&mut self, group: &Group) {
         let replicas = group.members.len() - 1;
-        for node in self
-            .nodes
-            .iter_mut()
-            .filter_map(|node| node.is_running().then_some(node))
-        {
+        for node in self.nodes.iter_mut().filter_map(|node| node.is_running().then_some(node)) {
             wait_until(&format!("node {} sees {} healthy", node.id, group.name), SOON, || {
                 let flags = |answer: &Value| answer.field("flags").unwrap_or_default().to_owned();
                 let primary = node.try_call(&["SENTINEL", "MASTER", &group.name]);
@@ -122,21 +109,14 @@ impl Cluster {
 
     /// A subscriber on each running node, in the order of `nodes`.
     pub fn subscribe(&mut self) -> Vec<Subscriber> {
-        let running = self
-            .nodes
-            .iter_mut()
-            .filter_map(|node| node.is_running().then(|| node.client()));
+        let running = self.nodes.iter_mut().filter_map(|node| node.is_running().then(|| node.client()));
         running.map(|client| Subscriber::open(client, "*")).collect()
     }
 
     /// Waits until every running node tells this port as the primary of the group.
     #[track_caller]
     pub fn wait_primary(&mut self, group: &str, port: u16) {
-        for node in self
-            .nodes
-            .iter_mut()
-            .filter_map(|node| node.is_running().then_some(node))
-        {
+        for node in self.nodes.iter_mut().filter_map(|node| node.is_running().then_some(node)) {
             let what = format!("node {} tells {port} as primary of {group}", node.id);
             wait_until(&what, SOON, || node.primary_of(group) == port);
         }

@@ -32,25 +32,16 @@ pub type Contents = BTreeMap<String, String>;
 
 /// `None` if it does not tell.
 pub fn contents(client: &mut Client) -> Option<Contents> {
-    let lines = client
-        .try_call(&["EVAL_RO", SCRIPT, "0"])
-        .ok()
-        .filter(|lines| !lines.is_error())?;
+    let lines = client.try_call(&["EVAL_RO", SCRIPT, "0"]).ok().filter(|lines| !lines.is_error())?;
     let pairs = lines.items().chunks(2);
-    Some(
-        pairs
-            .map(|pair| (pair[0].text().to_owned(), pair[1].text().to_owned()))
-            .collect(),
-    )
+    Some(pairs.map(|pair| (pair[0].text().to_owned(), pair[1].text().to_owned())).collect())
 }
 
 /// A line for each key that differs.
 pub fn differences(one: &Contents, other: &Contents) -> Vec<String> {
     let keys = one.keys().chain(other.keys().filter(|key| !one.contains_key(*key)));
     let differing = keys.filter(|key| one.get(*key) != other.get(*key));
-    differing
-        .map(|key| format!("{key}: {:?} and {:?}", one.get(key), other.get(key)))
-        .collect()
+    differing.map(|key| format!("{key}: {:?} and {:?}", one.get(key), other.get(key))).collect()
 }
 
 /// `K` is one of a few keys of its type, `M` a member, `V` a value. twemproxy passes all of them on.

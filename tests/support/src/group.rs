@@ -22,20 +22,13 @@ impl Group {
         for _ in 0..replicas {
             members.push(Redis::start(world, &[options, &[follow.as_str()]].concat()));
         }
-        let group = Self {
-            name: name.to_owned(),
-            members,
-        };
+        let group = Self { name: name.to_owned(), members };
         let first = group.members[0].port;
-        wait_until("the replicas are in sync", SOON, || {
-            group.members[1..].iter().all(|one| one.follows(first))
-        });
+        wait_until("the replicas are in sync", SOON, || group.members[1..].iter().all(|one| one.follows(first)));
         group.members[0].call(&["SET", "born", name]);
         // What the replicas have received is what makes them eligible.
         wait_until("the replicas have the first key", SOON, || {
-            group.members[1..]
-                .iter()
-                .all(|one| one.call(&["GET", "born"]).text() == name)
+            group.members[1..].iter().all(|one| one.call(&["GET", "born"]).text() == name)
         });
         group
     }
@@ -52,11 +45,7 @@ impl Group {
     pub fn wait_all_follow(&mut self, port: u16) {
         wait_until(&format!("everybody follows {port}"), FAILOVER, || {
             self.members.iter_mut().all(|one| {
-                let right = if one.port == port {
-                    one.info("role") == "master"
-                } else {
-                    one.follows(port)
-                };
+                let right = if one.port == port { one.info("role") == "master" } else { one.follows(port) };
                 right || !one.is_running()
             })
         });

@@ -4,11 +4,7 @@
 //! A [`Lab`] owns a folder and ports; what is started in it ends with it, by process id. A test whose node
 //! logged an ERROR that it did not expect fails.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-#![allow(
-    clippy::new_without_default,
-    clippy::should_implement_trait,
-    reason = "no public API"
-)]
+#![allow(clippy::new_without_default, clippy::should_implement_trait, reason = "no public API")]
 
 pub mod archives;
 pub mod certificates;
@@ -72,10 +68,7 @@ struct NodeLog {
 impl Lab {
     /// A world, or `None` after saying why there is none here: a program is missing.
     pub fn open() -> Option<Self> {
-        ["redis-server", "redis-cli"]
-            .into_iter()
-            .all(has_program)
-            .then(Self::bare)
+        ["redis-server", "redis-cli"].into_iter().all(has_program).then(Self::bare)
     }
 
     /// The same for tests that end a node at a stop point: the binary must have them.
@@ -93,11 +86,7 @@ impl Lab {
 
     /// A world for tests that need no Redis.
     pub fn bare() -> Self {
-        Self {
-            folder: tempfile::tempdir().unwrap(),
-            ports: ports::Ports::default(),
-            logs: RefCell::default(),
-        }
+        Self { folder: tempfile::tempdir().unwrap(), ports: ports::Ports::default(), logs: RefCell::default() }
     }
 
     pub fn folder(&self) -> &Path {
@@ -127,10 +116,7 @@ impl Lab {
     pub fn watch_log(&self, path: &Path) {
         let mut logs = self.logs.borrow_mut();
         if logs.iter().all(|log| log.path != path) {
-            logs.push(NodeLog {
-                path: path.to_owned(),
-                expected: Vec::new(),
-            });
+            logs.push(NodeLog { path: path.to_owned(), expected: Vec::new() });
         }
     }
 
@@ -162,12 +148,7 @@ impl Drop for Lab {
                 .lines()
                 .filter(|line| is_own_error(line) && !log.expected.iter().any(|known| line.contains(known)))
                 .collect();
-            assert!(
-                unexpected.is_empty(),
-                "unexpected errors in {}:\n{}",
-                log.path.display(),
-                unexpected.join("\n")
-            );
+            assert!(unexpected.is_empty(), "unexpected errors in {}:\n{}", log.path.display(), unexpected.join("\n"));
         }
     }
 }
@@ -178,12 +159,7 @@ fn is_own_error(line: &str) -> bool {
 
 /// Whether a program can be started here. When not, says so, and fails where nothing may be skipped.
 pub fn has_program(name: &str) -> bool {
-    let found = Command::new(name)
-        .arg("--version")
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok();
+    let found = Command::new(name).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
     if !found {
         skip(&format!("{name} is not installed"));
     }
@@ -192,10 +168,7 @@ pub fn has_program(name: &str) -> bool {
 
 /// Says that a test is skipped; under `CFGSERVER_TEST_ALL` that is a failure.
 pub fn skip(reason: &str) {
-    assert!(
-        std::env::var_os("CFGSERVER_TEST_ALL").is_none(),
-        "nothing may be skipped here, but {reason}"
-    );
+    assert!(std::env::var_os("CFGSERVER_TEST_ALL").is_none(), "nothing may be skipped here, but {reason}");
     eprintln!("skipped: {reason}");
 }
 

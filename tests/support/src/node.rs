@@ -43,11 +43,7 @@ pub struct Node {
 impl Node {
     /// A cluster of one, running.
     pub fn alone(world: &Lab) -> Self {
-        let options = NodeOptions {
-            id: 1,
-            port: world.port(),
-            words: Vec::new(),
-        };
+        let options = NodeOptions { id: 1, port: world.port(), words: Vec::new() };
         let mut node = Self::new(world, options);
         node.start();
         node.wait_ready();
@@ -143,12 +139,7 @@ impl Node {
             None => without_settings(&self.program),
             Some(limit) => {
                 let mut shell = without_settings("sh");
-                shell.args([
-                    "-c",
-                    "ulimit -n \"$0\" && exec \"$@\"",
-                    &limit.to_string(),
-                    &self.program,
-                ]);
+                shell.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &limit.to_string(), &self.program]);
                 shell
             }
         };
@@ -213,18 +204,14 @@ impl Node {
         let file = self.folder.with_extension("fleet.toml");
         std::fs::write(&file, text).unwrap();
         let address = self.address().to_string();
-        let applied = cfgserver()
-            .args(["apply", "--yes", "--node", &address])
-            .arg(&file)
-            .output();
+        let applied = cfgserver().args(["apply", "--yes", "--node", &address]).arg(&file).output();
         let (code, applied) = shown(&applied.unwrap());
         assert_eq!(code, 0, "{applied}");
     }
 
     #[track_caller]
     pub fn client(&self) -> Client {
-        self.connect()
-            .unwrap_or_else(|error| panic!("node {}: {error}", self.id))
+        self.connect().unwrap_or_else(|error| panic!("node {}: {error}", self.id))
     }
 
     /// One request on a connection of its own.
@@ -346,9 +333,7 @@ impl Node {
 /// Returns a figure of the process or thread with this folder in `/proc`; `None` if it has ended.
 fn status_number(folder: &Path, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(folder.join("status")).ok()?;
-    let value = status
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     value.split_whitespace().next()?.parse().ok()
 }
 

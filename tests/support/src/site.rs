@@ -17,11 +17,7 @@ pub struct Site {
 }
 
 impl Site {
-    pub(crate) const LOOPBACK: Self = Self {
-        ip: Ipv4Addr::LOCALHOST,
-        patience: SOON,
-        start_limit: SOON,
-    };
+    pub(crate) const LOOPBACK: Self = Self { ip: Ipv4Addr::LOCALHOST, patience: SOON, start_limit: SOON };
 
     pub(crate) fn connect(&self, port: u16) -> io::Result<Client> {
         Client::reach((self.ip, port).into(), self.patience)

@@ -19,10 +19,7 @@ impl StreamIds {
 
     /// A replica that has started from a snapshot of history `saved`.
     pub fn of_restarted_replica(saved: &str) -> Self {
-        Self {
-            lacks_backlog: true,
-            ..Self::new(saved)
-        }
+        Self { lacks_backlog: true, ..Self::new(saved) }
     }
 
     /// A primary that has started from a snapshot of history `saved` at this offset.
@@ -34,10 +31,7 @@ impl StreamIds {
 
     /// A primary that has started from an append-only file.
     pub fn of_append_only_file(new_id: &str) -> Self {
-        Self {
-            lacks_backlog: true,
-            ..Self::new(new_id)
-        }
+        Self { lacks_backlog: true, ..Self::new(new_id) }
     }
 
     /// `REPLICAOF NO ONE` at this offset.

@@ -49,11 +49,7 @@ impl Subscriber {
                 }
             }
         });
-        Self {
-            heard,
-            stream,
-            thread: Some(thread),
-        }
+        Self { heard, stream, thread: Some(thread) }
     }
 
     /// Everything heard so far.
@@ -79,11 +75,7 @@ impl Subscriber {
     /// The channels of the events that tell about `group`, in the order of arrival.
     pub fn channels_about(&self, group: &str) -> Vec<String> {
         let about = |one: &&Heard| one.payload.split(' ').any(|word| word == group);
-        self.heard()
-            .iter()
-            .filter(about)
-            .map(|one| one.channel.clone())
-            .collect()
+        self.heard().iter().filter(about).map(|one| one.channel.clone()).collect()
     }
 }
 

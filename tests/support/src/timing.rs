@@ -9,10 +9,7 @@ const SUFFIX: &str = "_timed";
 #[track_caller]
 pub fn bench_limit(what: &str, took: Duration, limit: Duration) {
     if let Ok(test) = std::env::var("NEXTEST_TEST_NAME") {
-        assert!(
-            test.ends_with(SUFFIX),
-            "a test with a time limit must be named *{SUFFIX}"
-        );
+        assert!(test.ends_with(SUFFIX), "a test with a time limit must be named *{SUFFIX}");
     }
     println!("{what}: {took:.1?} (limit {limit:.1?})");
     if std::env::var_os("CFGSERVER_TEST_TIME_LIMITS").is_some() {

@@ -57,10 +57,7 @@ pub(super) struct PoolsSection {
 
 /// A value in the `[pools]` section: a boolean, a cluster pool name, or a read pool table.
 #[derive(Debug, Deserialize)]
-#[serde(
-    untagged,
-    expecting = "the name of a pool in the cluster, false, or { pool = \"NAME\", reads = true }"
-)]
+#[serde(untagged, expecting = "the name of a pool in the cluster, false, or { pool = \"NAME\", reads = true }")]
 enum PoolSetting {
     Switch(bool),
     Name(String),
@@ -110,13 +107,7 @@ impl PoolsSection {
             };
             names.insert(pool, name);
         }
-        Ok(PoolMapping {
-            only_named,
-            names,
-            may_move_keys: self.allow_key_moves,
-            for_reads: self.for_reads,
-            reads,
-        })
+        Ok(PoolMapping { only_named, names, may_move_keys: self.allow_key_moves, for_reads: self.for_reads, reads })
     }
 }
 

@@ -57,10 +57,7 @@ fn the_toml_reads_back_as_the_same_configuration() {
         &[BDRP, "check = []\nclients-file = \"lists/clients\"\n"],
         &[PROXY, "[pools]\nfor-reads = [\"read\"]\nusers = false\n"],
         &[PROXY, "names = true\nhosts = \"/run/hosts\"\n"],
-        &[
-            PROXY,
-            "[pools]\nread = { pool = \"users\", reads = true, or-primary = true }\n",
-        ],
+        &[PROXY, "[pools]\nread = { pool = \"users\", reads = true, or-primary = true }\n"],
     ] {
         let config = parse(parts).unwrap();
         let shown = config.to_toml();
@@ -114,10 +111,7 @@ refresh-ms = 10000
 fn names_are_for_twemproxy_alone() {
     refused(&[BDRP, "names = true\n"], "names requires stock twemproxy");
     refused(&[PROXY, "hosts = \"/etc/hosts\"\n"], "it requires names = true");
-    refused(
-        &[PROXY, "[pools]\nread = { pool = \"x\", or-primary = true }\n"],
-        "or-primary requires reads = true",
-    );
+    refused(&[PROXY, "[pools]\nread = { pool = \"x\", or-primary = true }\n"], "or-primary requires reads = true");
 }
 
 #[test]
@@ -133,24 +127,12 @@ fn an_error_has_the_line_of_the_fault() {
     for (text, line, fault) in [
         ("\nnode = []\n", 2, "unknown field `node`"),
         ("nodes = [\"10.0.0.1:\"]", 1, "'10.0.0.1:' is not HOST:PORT"),
-        (
-            "nodes = [\"a:1\"]\n\n[pace]\nsettle-ms = -1\n",
-            4,
-            "must be a whole number from 0 to 3600000",
-        ),
+        ("nodes = [\"a:1\"]\n\n[pace]\nsettle-ms = -1\n", 4, "must be a whole number from 0 to 3600000"),
         ("nodes = [\"a:1\"]\n[hook]\ncommand = \"x\"\n", 3, "invalid type"),
         ("nodes = [\"a:1\"]\n[groups]\na = \"b c\"\n", 3, "a group name must be"),
-        (
-            "nodes = [\"a:1\"]\n[proxy]\nkind = \"haproxy\"\n",
-            3,
-            "unknown variant `haproxy`",
-        ),
+        ("nodes = [\"a:1\"]\n[proxy]\nkind = \"haproxy\"\n", 3, "unknown variant `haproxy`"),
         ("[hook]\ncommand = [\"x\"]\n", 1, "missing field `nodes`"),
-        (
-            "nodes = [\"a:1\"]\n[proxy]\nkind = \"bdrp\"\n",
-            2,
-            "missing field `template`",
-        ),
+        ("nodes = [\"a:1\"]\n[proxy]\nkind = \"bdrp\"\n", 2, "missing field `template`"),
     ] {
         let error = Config::parse(text, Path::new("a.toml")).unwrap_err().to_string();
         assert!(error.starts_with(&format!("a.toml line {line}: ")), "{error}");
@@ -171,18 +153,9 @@ fn letter_case_and_underscores_in_keys_make_no_difference() {
         "timeout_ms = \"5\"\n[PACE]\nsettle_ms = \" 77 \"\n",
     ]);
     assert_eq!(spelled.unwrap(), plain);
-    assert!(
-        plain.groups.contains_key("Shard_A"),
-        "names of servers stay as they are"
-    );
-    refused(
-        &["state-dir = \"a\"\nState_Dir = \"b\"\n", HOOK],
-        "line 3: state-dir is set twice",
-    );
-    refused(
-        &[HOOK, "timeout-ms = \"soon\"\n"],
-        "line 5: 'soon' is not a whole number",
-    );
+    assert!(plain.groups.contains_key("Shard_A"), "names of servers stay as they are");
+    refused(&["state-dir = \"a\"\nState_Dir = \"b\"\n", HOOK], "line 3: state-dir is set twice");
+    refused(&[HOOK, "timeout-ms = \"soon\"\n"], "line 5: 'soon' is not a whole number");
 }
 
 #[test]
@@ -195,10 +168,7 @@ fn the_encoding_of_the_file_makes_no_difference() {
         Config::load(&path)
     };
     let plain = load(text.as_bytes()).unwrap();
-    let utf16: Vec<u8> = format!("\u{feff}{text}")
-        .encode_utf16()
-        .flat_map(u16::to_le_bytes)
-        .collect();
+    let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let latin1: Vec<u8> = text.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
     let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     for content in [&utf16[..], &latin1, marked.as_bytes()] {
@@ -221,30 +191,15 @@ fn contradictions_are_refused() {
     refused(&[PROXY, "run = [\"x\"]\n"], "takes either restart or run");
     refused(&[&PROXY.replace("restart", "check")], "needs restart");
     refused(&[&PROXY.replace("[\"r\"]", "[]")], "[proxy] restart is empty");
-    refused(
-        &[PROXY, "check = [\"nutcracker\", \"-t\"]\n"],
-        "check must contain {file}",
-    );
+    refused(&[PROXY, "check = [\"nutcracker\", \"-t\"]\n"], "check must contain {file}");
     refused(&[PROXY, "stats = \"22223\"\n"], "stats: '22223' is not HOST:PORT");
-    refused(
-        &[&BDRP.replace("output = \"live.yml\"\n", "")],
-        "a different file from the template",
-    );
-    refused(
-        &[&BDRP.replace("live.yml", "n.yml")],
-        "a different file from the template",
-    );
+    refused(&[&BDRP.replace("output = \"live.yml\"\n", "")], "a different file from the template");
+    refused(&[&BDRP.replace("live.yml", "n.yml")], "a different file from the template");
     refused(&[PROXY, "clients-file = \"c\"\n"], "clients-file is only for bdrp");
     for taken in ["n.yml", "live.yml", "lists/bns"] {
-        refused(
-            &[BDRP, &format!("clients-file = \"{taken}\"\n")],
-            "clients-file must differ",
-        );
+        refused(&[BDRP, &format!("clients-file = \"{taken}\"\n")], "clients-file must differ");
     }
-    refused(
-        &[HOOK, "[pace]\ndebounce-ms = 50\ndebounce-max-ms = 49\n"],
-        "must not be smaller",
-    );
+    refused(&[HOOK, "[pace]\ndebounce-ms = 50\ndebounce-max-ms = 49\n"], "must not be smaller");
     let twice = Config::parse(&format!("nodes = [\"a:1\", \"A:1\"]\n{HOOK}"), Path::new("x")).unwrap_err();
     assert_eq!(twice.to_string(), "x: nodes lists a:1 twice");
     let none = Config::parse(&format!("nodes = []\n{HOOK}"), Path::new("x")).unwrap_err();

@@ -17,11 +17,7 @@ impl Config {
     /// Returns a digest of all settings except logging. `agent status` compares it to detect a
     /// changed configuration.
     pub fn digest(&self) -> String {
-        let without_log = Self {
-            log_level: LogLevel::default(),
-            log_format: LogFormat::default(),
-            ..self.clone()
-        };
+        let without_log = Self { log_level: LogLevel::default(), log_format: LogFormat::default(), ..self.clone() };
         digest(&without_log.to_toml())
     }
 
@@ -43,10 +39,7 @@ impl Config {
             ("tls-ca-cert-file", tls.map(|tls| path(&tls.ca))),
             ("tls-cert-file", own.map(|own| path(&own.certificate))),
             ("tls-key-file", own.map(|own| path(&own.key))),
-            (
-                "tls-name",
-                tls.filter(|tls| !tls.name.is_empty()).map(|tls| text(&tls.name)),
-            ),
+            ("tls-name", tls.filter(|tls| !tls.name.is_empty()).map(|tls| text(&tls.name))),
             ("region", self.region.as_ref().map(text)),
             ("state-dir", Some(path(&self.state_dir))),
             ("log-level", Some(text(self.log_level.as_str()))),
@@ -54,10 +47,7 @@ impl Config {
         ]);
         if let Some(proxy) = &self.proxy {
             root["proxy"] = proxy_table(proxy).into();
-            let groups = self
-                .groups
-                .iter()
-                .map(|(server, group)| (quoted_key(server), text(group)));
+            let groups = self.groups.iter().map(|(server, group)| (quoted_key(server), text(group)));
             root["groups"] = groups.collect::<Table>().into();
             if self.pools != PoolMapping::default() {
                 root["pools"] = pools_table(&self.pools).into();
@@ -105,10 +95,7 @@ fn pools_table(pools: &PoolMapping) -> Table {
     let mut table = table([
         ("follow", Some((!pools.only_named).into())),
         ("allow-key-moves", Some(list(&pools.may_move_keys))),
-        (
-            "for-reads",
-            (!pools.for_reads.is_empty()).then(|| list(&pools.for_reads)),
-        ),
+        ("for-reads", (!pools.for_reads.is_empty()).then(|| list(&pools.for_reads))),
     ]);
     for (pool, name) in &pools.names {
         let value = match (name, pools.reads.get(pool)) {

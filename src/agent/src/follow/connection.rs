@@ -54,9 +54,7 @@ impl Connection {
         host_port: &str,
         limit: Duration,
     ) -> Result<Self, String> {
-        let stream = net::connect_with_tls(tls, host_port, limit)
-            .await
-            .map_err(|error| error.to_string())?;
+        let stream = net::connect_with_tls(tls, host_port, limit).await.map_err(|error| error.to_string())?;
         let mut connection = Self {
             user: user.to_owned(),
             stream,
@@ -135,10 +133,7 @@ impl Connection {
         let reply = self.query(request(&["INFO", "raft"]), limit).await?;
         NodeInfo::read(&reply).map_err(|error| match error {
             ReplyError::Refused(text) => {
-                let login = ClientCredentials {
-                    user: self.user.clone(),
-                    ..ClientCredentials::default()
-                };
+                let login = ClientCredentials { user: self.user.clone(), ..ClientCredentials::default() };
                 let explained = login.explain_auth_error(&text, PASSWORD_FILE);
                 explained.unwrap_or_else(|| ReplyError::Refused(text).to_string())
             }
@@ -166,10 +161,7 @@ impl Connector {
     /// Creates a connector without reading the password file: the agent must run its proxy even if
     /// the password is unavailable.
     pub fn new(config: &Config) -> Self {
-        Self {
-            config: config.clone(),
-            password: Mutex::default(),
-        }
+        Self { config: config.clone(), password: Mutex::default() }
     }
 
     /// Returns this host's location: the configured region, or else its IP address. `connection` is
@@ -191,9 +183,7 @@ impl Connector {
         for node in &self.config.nodes {
             let mut ips = match node.host.parse::<IpAddr>() {
                 Ok(ip) => vec![ip],
-                Err(_) => net::resolve(node.host.clone(), RESOLVE_TIMEOUT)
-                    .await
-                    .unwrap_or_default(),
+                Err(_) => net::resolve(node.host.clone(), RESOLVE_TIMEOUT).await.unwrap_or_default(),
             };
             ips.sort_unstable();
             let own = |ip| net::source_address(SocketAddr::new(ip, node.port)).ok();
@@ -215,11 +205,7 @@ impl Connector {
             return Ok(connection);
         };
         let known = lock(&self.password).clone();
-        let mut login = ClientCredentials {
-            user,
-            tls,
-            password: Some(known.map_or_else(|| self.read(file), Ok)?),
-        };
+        let mut login = ClientCredentials { user, tls, password: Some(known.map_or_else(|| self.read(file), Ok)?) };
         while let Some(refusal) = log_in(&mut connection, &login).await? {
             let newest = Some(self.read(file)?);
             if newest == login.password {
@@ -263,11 +249,7 @@ mod tests {
     #[test]
     fn a_host_is_not_known_by_its_loopback_address() {
         let seen = |own: &[&str]| seen_by_others(own.iter().map(|ip| ip.parse().unwrap()));
-        assert_eq!(
-            seen(&["127.0.0.1", "::1", "::ffff:127.0.0.1"]),
-            None,
-            "a node runs here"
-        );
+        assert_eq!(seen(&["127.0.0.1", "::1", "::ffff:127.0.0.1"]), None, "a node runs here");
         let several = ["127.0.0.1", "::ffff:10.1.0.5", "10.2.0.5"];
         assert_eq!(seen(&several), Some("10.1.0.5".parse().unwrap()));
     }

@@ -57,12 +57,9 @@ pub(super) async fn query_pool(
     if reply != Ok(PoolReply::Missing) {
         return Ok(reply);
     }
-    let sides = connection
-        .query(request(&["CFG", "TOPOLOGY", pool, "SIDES"]), limit)
-        .await?;
-    let Some(sides) = sides
-        .as_text()
-        .and_then(|text| serde_json::from_slice::<JoinedPoolRouting>(text.as_bytes()).ok())
+    let sides = connection.query(request(&["CFG", "TOPOLOGY", pool, "SIDES"]), limit).await?;
+    let Some(sides) =
+        sides.as_text().and_then(|text| serde_json::from_slice::<JoinedPoolRouting>(text.as_bytes()).ok())
     else {
         return Ok(reply);
     };
@@ -76,19 +73,14 @@ pub(super) async fn query_pool(
             "{pool} refers to joined pools in {regions}, but this host is in neither region: set region in the agent's configuration"
         )));
     };
-    Ok(read(
-        own,
-        &connection.query(topology_request(own, None, home), limit).await?,
-    ))
+    Ok(read(own, &connection.query(topology_request(own, None, home), limit).await?))
 }
 
 /// Builds a CFG TOPOLOGY request that returns the topology only if it is newer than `known`.
 fn topology_request(pool: &str, known: Option<&TrackedTopology>, home: &ProxyLocation) -> Vec<Bytes> {
     let (version, reads) = known.map_or((0, 0), TrackedTopology::versions);
     // Request the read replicas again if they were selected for the region of an earlier configuration.
-    let is_chosen = known
-        .and_then(|known| known.reads.as_ref())
-        .is_none_or(|reads| home.matches_selection(reads));
+    let is_chosen = known.and_then(|known| known.reads.as_ref()).is_none_or(|reads| home.matches_selection(reads));
     let reads = if is_chosen { reads } else { 0 };
     let (version, reads) = (version.to_string(), reads.to_string());
     request(&["CFG", "TOPOLOGY", pool, "SINCE", &version, "READS", &reads])
@@ -109,19 +101,12 @@ fn read_topology(pool: &str, cluster: &str, home: &ProxyLocation, reply: &Reply)
         }
         _ => return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is not text")),
     };
-    let document = TrackedTopology {
-        reads: sent.reads.map(|reads| home.select_replicas(&reads)),
-        ..sent.document
-    };
+    let document = TrackedTopology { reads: sent.reads.map(|reads| home.select_replicas(&reads)), ..sent.document };
     if document.cluster != cluster {
-        return Err(ReplyError::Malformed(
-            "the topology of a pool belongs to another cluster",
-        ));
+        return Err(ReplyError::Malformed("the topology of a pool belongs to another cluster"));
     }
     if document.pool != pool || document.servers.is_empty() {
-        return Err(ReplyError::Malformed(
-            "the reply to CFG TOPOLOGY is for a different pool",
-        ));
+        return Err(ReplyError::Malformed("the reply to CFG TOPOLOGY is for a different pool"));
     }
     Ok(PoolReply::New(Box::new(document)))
 }
@@ -140,15 +125,9 @@ impl ProxyLocation {
     pub(super) fn select_replicas(&self, reads: &TopologyReads) -> ReadReplicas {
         let region = (!reads.regions.is_empty()).then(|| self.region(reads));
         let near = reads.nearest_replicas(region.unwrap_or_default());
-        let replicas: BTreeMap<_, _> = near
-            .into_iter()
-            .map(|(server, replicas)| (server.to_string(), replicas))
-            .collect();
-        ReadReplicas {
-            version: reads.version,
-            replicas,
-            region: region.map(str::to_owned),
-        }
+        let replicas: BTreeMap<_, _> =
+            near.into_iter().map(|(server, replicas)| (server.to_string(), replicas)).collect();
+        ReadReplicas { version: reads.version, replicas, region: region.map(str::to_owned) }
     }
 
     /// Whether `reads` was selected for this location's region.
@@ -184,9 +163,7 @@ pub(super) async fn query_owners(
     let (mut owners, all) = (BTreeMap::new(), instances.iter().copied().collect::<Vec<_>>());
     for some in all.chunks(INSTANCES_AT_ONCE) {
         let addresses: Vec<String> = some.iter().map(ToString::to_string).collect();
-        let words = ["CFG", "PROXY", "GROUPS"]
-            .into_iter()
-            .chain(addresses.iter().map(String::as_str));
+        let words = ["CFG", "PROXY", "GROUPS"].into_iter().chain(addresses.iter().map(String::as_str));
         let reply = connection.query(request(&words.collect::<Vec<_>>()), limit).await?;
         let Reply::Array(groups) = reply else {
             return Ok(None);
@@ -224,13 +201,8 @@ async fn ask(
 ) -> Result<RoutingTable, String> {
     let mut connection = connector.open(node, HANDSHAKE_TIMEOUT).await?;
     let info = connection.node_info(HANDSHAKE_TIMEOUT).await?;
-    let mut table = RoutingTable {
-        cluster: cluster.map(str::to_owned),
-        ..RoutingTable::default()
-    };
-    table
-        .accept_cluster(&info.cluster)
-        .map_err(|foreign| foreign.to_string())?;
+    let mut table = RoutingTable { cluster: cluster.map(str::to_owned), ..RoutingTable::default() };
+    table.accept_cluster(&info.cluster).map_err(|foreign| foreign.to_string())?;
     let home = connector.location(&connection).await?;
     let mut groups = needed.groups.clone();
     for pool in &needed.pools {
@@ -254,9 +226,7 @@ async fn ask(
             return Err("a reply is missing".to_owned());
         };
         if let Some(route) = read_group(&group, primary).map_err(|fault| fault.to_string())? {
-            table
-                .members
-                .insert(group.clone(), read_members(route.primary, replicas));
+            table.members.insert(group.clone(), read_members(route.primary, replicas));
             table.update_route(&group, route);
         }
     }
@@ -287,10 +257,7 @@ mod home_tests {
         assert_eq!((by_name("nj"), by_host("10.9.3.4")), (in_nj.clone(), in_nj));
         assert_eq!((by_name("sh"), by_host("172.17.0.2")), (unknown.clone(), unknown));
 
-        let without = TopologyReads {
-            regions: Vec::new(),
-            ..reads.clone()
-        };
+        let without = TopologyReads { regions: Vec::new(), ..reads.clone() };
         assert_eq!(chosen(ProxyLocation::Region("sh".to_owned()), &without).0, None);
     }
 }
@@ -313,9 +280,7 @@ mod tests {
     #[test]
     fn a_topology_is_read_and_that_of_another_cluster_refused() {
         let read = |cluster, text: &str| read_topology("sigma", cluster, &home(), &Reply::bulk(text));
-        let PoolReply::New(document) = read("c", DOCUMENT).unwrap() else {
-            panic!("no document")
-        };
+        let PoolReply::New(document) = read("c", DOCUMENT).unwrap() else { panic!("no document") };
         assert_eq!(document.versions(), (8, 7));
         assert_eq!(document.rules.hash, KeyHash::Md5);
         assert_eq!(document.rules.hash_tag.as_ref().unwrap().as_str(), "{}");
@@ -347,15 +312,9 @@ mod tests {
     fn a_cluster_without_the_pool_or_without_pools_is_no_fault() {
         let read = |text: &'static str| read_topology("sigma", "c", &home(), &Reply::error(text)).unwrap();
         assert_eq!(read("ERR No such pool. CFG POOLS lists them"), PoolReply::Missing);
-        assert_eq!(
-            read("ERR unknown subcommand or wrong number of arguments"),
-            PoolReply::Missing
-        );
+        assert_eq!(read("ERR unknown subcommand or wrong number of arguments"), PoolReply::Missing);
         assert!(matches!(read("LOADING This node is behind"), PoolReply::Refused(_)));
         let unchanged = Reply::Simple("unchanged".into());
-        assert_eq!(
-            read_topology("sigma", "c", &home(), &unchanged),
-            Ok(PoolReply::Unchanged)
-        );
+        assert_eq!(read_topology("sigma", "c", &home(), &unchanged), Ok(PoolReply::Unchanged));
     }
 }

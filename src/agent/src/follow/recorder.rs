@@ -68,18 +68,8 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new(saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
-        let status = TrackerStatus {
-            moved: saved.moved.clone(),
-            ..TrackerStatus::default()
-        };
-        Self {
-            saved,
-            unsaved: false,
-            status,
-            no_node_logged: false,
-            board,
-            clock,
-        }
+        let status = TrackerStatus { moved: saved.moved.clone(), ..TrackerStatus::default() };
+        Self { saved, unsaved: false, status, no_node_logged: false, board, clock }
     }
 
     /// Records that the agent now tracks `node`. Fails if the node belongs to another cluster.
@@ -256,10 +246,7 @@ impl Recorder {
         let (groups, pools) = (&needed.groups, &needed.pools);
         self.saved.table.pools.retain(|pool, _| pools.contains(pool));
         self.status.pool_faults.retain(|pool, _| pools.contains(pool));
-        self.saved
-            .table
-            .members
-            .retain(|group, _| needed.members.contains(group));
+        self.saved.table.members.retain(|group, _| needed.members.contains(group));
         let instances = needed.instances();
         self.saved.table.owners.retain(|address, _| instances.contains(address));
         self.status.missing.retain(|group| groups.contains(group));

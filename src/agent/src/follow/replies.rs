@@ -38,9 +38,7 @@ impl NodeInfo {
             // A node that waits to be added to a cluster has an empty id.
             ready: info.number("raft_ready") == Some(1) && !cluster.is_empty(),
             cluster,
-            id: info
-                .number("raft_node_id")
-                .ok_or(ReplyError::NotANode("its INFO has no raft_node_id"))?,
+            id: info.number("raft_node_id").ok_or(ReplyError::NotANode("its INFO has no raft_node_id"))?,
             contact_ms: info.number("raft_contact_ms"),
             revision: info.number("revision"),
             nodes: node_addresses(&info).unwrap_or_default(),
@@ -68,9 +66,7 @@ pub(super) fn read_group(name: &str, reply: &Reply) -> Result<Option<Route>, Rep
     }
     let fields = Fields::parse(reply)?;
     if fields.get("name") != Some(name) {
-        return Err(ReplyError::Malformed(
-            "the reply to SENTINEL MASTER is for a different group",
-        ));
+        return Err(ReplyError::Malformed("the reply to SENTINEL MASTER is for a different group"));
     }
     let version = fields.get("group-version");
     let version = version.ok_or(ReplyError::NotANode("its groups have no group-version"))?;
@@ -173,16 +169,8 @@ fn is_healthy(primary: Address, fields: &Fields<'_>) -> bool {
 pub(super) const PRIMARY_CHANNELS: &[&str] = &["+switch-master", "+monitor", "-monitor"];
 
 /// Channels whose events can change a group's healthy replicas.
-pub(super) const REPLICA_CHANNELS: &[&str] = &[
-    "+slave",
-    "+sdown",
-    "-sdown",
-    "+reset-master",
-    "+slave-reconf-done",
-    "+reboot",
-    "+role-change",
-    "-role-change",
-];
+pub(super) const REPLICA_CHANNELS: &[&str] =
+    &["+slave", "+sdown", "-sdown", "+reset-master", "+slave-reconf-done", "+reboot", "+role-change", "-role-change"];
 
 /// Channels on which a node announces that a replica refuses reads, and that it serves them again.
 pub(super) const READ_CHANNELS: &[&str] = &["+unreadable", "-unreadable"];
@@ -261,9 +249,7 @@ mod tests {
     use super::*;
 
     fn map(pairs: &[(&str, &str)]) -> Reply {
-        let items = pairs
-            .iter()
-            .flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)]);
+        let items = pairs.iter().flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)]);
         Reply::Array(items.collect())
     }
 
@@ -311,57 +297,30 @@ mod tests {
     #[test]
     fn a_group_has_an_address_and_a_version() {
         let reply = map(&[("name", "g"), ("ip", "10.0.0.1"), ("port", "7"), ("group-version", "9")]);
-        let route = Route {
-            primary: at(7),
-            version: 9,
-            replicas: BTreeSet::new(),
-        };
+        let route = Route { primary: at(7), version: 9, replicas: BTreeSet::new() };
         assert_eq!(read_group("g", &reply), Ok(Some(route)));
         let missing = Reply::error("ERR No such master with that name");
         assert_eq!(read_group("g", &missing), Ok(None));
         let loading = Reply::error("LOADING not yet");
-        assert_eq!(
-            read_group("g", &loading),
-            Err(ReplyError::NotReady("LOADING not yet".to_owned()))
-        );
+        assert_eq!(read_group("g", &loading), Err(ReplyError::NotReady("LOADING not yet".to_owned())));
     }
 
     #[test]
     fn a_malformed_reply_is_refused() {
         for pairs in [
-            &[
-                ("name", "other"),
-                ("ip", "10.0.0.1"),
-                ("port", "7"),
-                ("group-version", "9"),
-            ][..],
+            &[("name", "other"), ("ip", "10.0.0.1"), ("port", "7"), ("group-version", "9")][..],
             &[("name", "g"), ("ip", "10.0.0.1"), ("port", "0"), ("group-version", "9")],
-            &[
-                ("name", "g"),
-                ("ip", "10.0.0.1"),
-                ("port", "65536"),
-                ("group-version", "9"),
-            ],
+            &[("name", "g"), ("ip", "10.0.0.1"), ("port", "65536"), ("group-version", "9")],
             &[("name", "g"), ("ip", "0.0.0.0"), ("port", "7"), ("group-version", "9")],
             &[("name", "g"), ("ip", "evil\n"), ("port", "7"), ("group-version", "9")],
             &[("name", "g"), ("port", "7"), ("group-version", "9")],
-            &[
-                ("name", "g"),
-                ("ip", "10.0.0.1"),
-                ("port", "7"),
-                ("group-version", "-1"),
-            ],
+            &[("name", "g"), ("ip", "10.0.0.1"), ("port", "7"), ("group-version", "-1")],
             &[("name", "g"), ("ip", "10.0.0.1"), ("port", "7"), ("group-version", "0")],
             &[],
         ] {
             assert!(read_group("g", &map(pairs)).is_err(), "{pairs:?}");
         }
-        for reply in [
-            Reply::Null,
-            Reply::Integer(1),
-            Reply::Array(vec![Reply::Null]),
-            Reply::OK,
-        ] {
+        for reply in [Reply::Null, Reply::Integer(1), Reply::Array(vec![Reply::Null]), Reply::OK] {
             assert!(read_group("g", &reply).is_err());
             assert!(read_healthy_replicas(at(1), &reply).is_err());
         }
@@ -426,10 +385,7 @@ mod tests {
         let found = read_group("g", &instance(&[("name", "g"), ("group-version", "9")]));
         let Ok(Some(route)) = found else { panic!("{found:?}") };
         assert_eq!(route.primary, at(1));
-        assert_eq!(
-            read_members(at(2), &Reply::Array(vec![instance(&[])])),
-            [1, 2].map(at).into()
-        );
+        assert_eq!(read_members(at(2), &Reply::Array(vec![instance(&[])])), [1, 2].map(at).into());
     }
 
     #[test]
@@ -437,15 +393,9 @@ mod tests {
         let replica = |port: &'static str, more: (&'static str, &'static str)| {
             map(&[("ip", "10.0.0.1"), ("port", port), ("flags", "s_down,slave"), more])
         };
-        let listed = Reply::Array(vec![
-            replica("2", ("quarantine", "")),
-            replica("3", ("quarantine", "foreign")),
-        ]);
+        let listed = Reply::Array(vec![replica("2", ("quarantine", "")), replica("3", ("quarantine", "foreign"))]);
         assert_eq!(read_members(at(1), &listed), [1, 2].map(at).into());
-        assert_eq!(
-            read_members(at(1), &Reply::error("ERR No such master with that name")),
-            [at(1)].into()
-        );
+        assert_eq!(read_members(at(1), &Reply::error("ERR No such master with that name")), [at(1)].into());
     }
 
     #[test]
@@ -457,14 +407,8 @@ mod tests {
         let about = |group: &str| Ok(SubscriptionMessage::GroupEvent(group.to_owned()));
         assert_eq!(event("+switch-master", "g 10.0.0.1 1 10.0.0.1 2"), about("g"));
         assert_eq!(event("+monitor", "master g 10.0.0.1 1 quorum 2"), about("g"));
-        assert_eq!(
-            event("+sdown", "slave 10.0.0.1:2 10.0.0.1 2 @ g 10.0.0.1 1"),
-            about("g")
-        );
-        assert_eq!(
-            event("+sdown", "sentinel abc 10.0.0.1 2 @ g 10.0.0.1 1"),
-            Ok(SubscriptionMessage::Other)
-        );
+        assert_eq!(event("+sdown", "slave 10.0.0.1:2 10.0.0.1 2 @ g 10.0.0.1 1"), about("g"));
+        assert_eq!(event("+sdown", "sentinel abc 10.0.0.1 2 @ g 10.0.0.1 1"), Ok(SubscriptionMessage::Other));
         assert_eq!(event("+sdown", ""), Ok(SubscriptionMessage::Other));
     }
 

@@ -113,10 +113,9 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             while matches!(&reply, Ok(Reply::Error(text)) if is_malformed(ErrorReplyKind::of(text)))
                 && let Some(earlier) = sent.for_earlier_nodes()
             {
-                reply = send(&connector, node, |hosts| {
-                    earlier.request(&address(&earlier.listen, hosts.own), clock.now())
-                })
-                .await;
+                reply =
+                    send(&connector, node, |hosts| earlier.request(&address(&earlier.listen, hosts.own), clock.now()))
+                        .await;
                 sent = earlier;
             }
             if let Ok(denial) = reply.as_ref().map(denial)
@@ -250,21 +249,14 @@ impl ProxyReport {
             (ring, None) => format!("{version}:{ring}"),
             (ring, Some(requests)) => format!("{version}:{ring}:{requests}"),
         };
-        let versions = self
-            .pools
-            .iter()
-            .map(|(pool, version)| (pool.as_str(), runs(pool, version)));
+        let versions = self.pools.iter().map(|(pool, version)| (pool.as_str(), runs(pool, version)));
         let versions: Vec<(&str, String)> = versions.collect();
-        let rests = self
-            .cooldown_until
-            .map(|until| format!("{COOLDOWN_PREFIX}{}", until.since(now)));
+        let rests = self.cooldown_until.map(|until| format!("{COOLDOWN_PREFIX}{}", until.since(now)));
         let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
         words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
         // The routing precedes the other options,
         // so that an older node sees an odd number of words and replies with a syntax error.
-        let routing = serde_json::to_string(&self.routing)
-            .ok()
-            .filter(|_| !self.routing.is_empty());
+        let routing = serde_json::to_string(&self.routing).ok().filter(|_| !self.routing.is_empty());
         let routing = routing.map(|json| format!("{ROUTING_PREFIX}{json}"));
         words.extend(routing.as_deref());
         words.extend(self.ejects.then_some("EJECTS"));
@@ -316,9 +308,7 @@ fn address(listen: &str, host: IpAddr) -> String {
         return format!("{host}:{listen}");
     };
     let ip = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_anywhere = ip
-        .as_ref()
-        .map_or(name == "localhost", |ip| is_localhost(*ip) || ip.is_unspecified());
+    let is_anywhere = ip.as_ref().map_or(name == "localhost", |ip| is_localhost(*ip) || ip.is_unspecified());
     let is_on_host = ip.is_ok_and(|ip| ip.to_canonical().is_loopback());
     match port.parse() {
         Ok(port) if is_anywhere => SocketAddr::new(host, port).to_string(),

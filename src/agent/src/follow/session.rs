@@ -69,11 +69,7 @@ impl<'f> Session<'f> {
     }
 
     async fn start(follower: &'f mut GroupTracker, candidate: CandidateNode) -> Result<Self, String> {
-        let CandidateNode {
-            index,
-            connection,
-            info,
-        } = candidate;
+        let CandidateNode { index, connection, info } = candidate;
         let subscription = subscribe(&follower.connector, &connection, &info, follower.needs_replicas).await?;
         let home = follower.connector.location(&connection).await?;
         let node = follower.nodes[index].to_string();
@@ -306,12 +302,7 @@ impl<'f> Session<'f> {
                 }
                 if needs_members(group) {
                     let members = read_members(route.primary, &replicas);
-                    self.follower
-                        .recorder
-                        .saved
-                        .table
-                        .members
-                        .insert(group.clone(), members);
+                    self.follower.recorder.saved.table.members.insert(group.clone(), members);
                 }
             }
             self.follower.recorder.group_found(group, route);
@@ -370,9 +361,6 @@ async fn subscribe(
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, subscribing).await {
         Ok(Ok(())) => Ok(subscription),
         Ok(Err(fault)) => Err(fault),
-        Err(_) => Err(format!(
-            "could not subscribe within {} ms",
-            HANDSHAKE_TIMEOUT.as_millis()
-        )),
+        Err(_) => Err(format!("could not subscribe within {} ms", HANDSHAKE_TIMEOUT.as_millis())),
     }
 }

@@ -36,16 +36,11 @@ pub fn missing_programs(config: &Config) -> Vec<String> {
     let hook = config.hook.iter().map(|hook| ("command", &hook.command));
     let programs = proxy.chain(hook).filter_map(|(key, words)| Some((key, words.first()?)));
     let missing = programs.filter(|(_, program)| !is_program(program, config.folder()));
-    missing
-        .map(|(key, program)| format!("{key}: program '{program}' not found"))
-        .collect()
+    missing.map(|(key, program)| format!("{key}: program '{program}' not found")).collect()
 }
 
 fn is_program(program: &str, folder: &Path) -> bool {
-    let runs = |path: &Path| {
-        path.metadata()
-            .is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0)
-    };
+    let runs = |path: &Path| path.metadata().is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0);
     if program.contains('/') {
         return runs(&folder.join(program));
     }
@@ -124,10 +119,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
         let mut found = DiscoveredGroups::open(&config.state_dir);
         let named = groups_by(&names);
         let all = [&named, &groups_by(&found.merged_with(&names))];
-        let commands = CommandRunner {
-            folder: config.folder().to_owned(),
-            tasks: Tasks::default(),
-        };
+        let commands = CommandRunner { folder: config.folder().to_owned(), tasks: Tasks::default() };
         let way = SwitchMethod::of(config, proxy, &commands).await;
         let members = match &way {
             SwitchMethod::Names => named.groups.values().cloned().collect(),
@@ -188,9 +180,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
                     Some(ReadFallback::Unreachable) => " for reads",
                     Some(ReadFallback::Primary) => " for reads, and for writes while it has no replica",
                 };
-                lines.push(format!(
-                    "{path}{line}: {name} tracks group {group}{reads}{way}{condition}"
-                ));
+                lines.push(format!("{path}{line}: {name} tracks group {group}{reads}{way}{condition}"));
             }
         }
         lines.extend(way.lines(&template).into_iter().map(|line| format!("{path}: {line}")));
@@ -203,10 +193,7 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
             lines.push(format!("{path} line {line}: {remark}"));
         }
         for pool in source.pools().filter(|pool| source.ejects(pool)) {
-            let is_tracked = resolved
-                .groups
-                .keys()
-                .any(|index| template.servers()[*index].pool == pool);
+            let is_tracked = resolved.groups.keys().any(|index| template.servers()[*index].pool == pool);
             let consequence = match is_tracked && proxy.kind == ProxyKind::Nutcracker {
                 true => "The agent turns it off",
                 false => "Set it to false",
@@ -225,8 +212,5 @@ pub async fn check_mapping(config: &Config) -> anyhow::Result<MappingReport> {
         None if hook.is_some() => lines.push("hook: runs for the groups in the proxy's file".to_owned()),
         None => {}
     }
-    Ok(MappingReport {
-        lines,
-        unmatched: astray,
-    })
+    Ok(MappingReport { lines, unmatched: astray })
 }

@@ -40,10 +40,7 @@ pub(super) struct BdrpAllowlist {
 
 impl BdrpAllowlist {
     pub(super) fn new(proxy: &ProxyConfig) -> Self {
-        Self {
-            proxy: proxy.clone(),
-            fault: None,
-        }
+        Self { proxy: proxy.clone(), fault: None }
     }
 
     /// Rewrites the allowlist if the pools' clients have changed. On error the old list stays in
@@ -89,10 +86,7 @@ fn common(pools: Result<Vec<&TrackedTopology>, String>) -> Result<&PoolAllowlist
             first.pool
         ));
     }
-    first
-        .clients
-        .check()
-        .map_err(|fault| format!("pool {}: {fault}", first.pool))?;
+    first.clients.check().map_err(|fault| format!("pool {}: {fault}", first.pool))?;
     Ok(&first.clients)
 }
 
@@ -149,26 +143,18 @@ pub(super) fn remarks(proxy: &ProxyConfig, pools: Result<Vec<&TrackedTopology>, 
             ProxyKind::Bdrp => "it requires clients-file in [proxy], and BDRP's -w option with the same path",
             ProxyKind::Nutcracker | ProxyKind::Netease => "only BDRP can refuse clients",
         };
-        return vec![format!(
-            "the client allowlist of pool {} is not enforced here: {why}",
-            pool.pool
-        )];
+        return vec![format!("the client allowlist of pool {} is not enforced here: {why}", pool.pool)];
     };
     let shown = file.display();
     let mut remarks = vec![match common(pools) {
-        Ok(clients) => format!(
-            "{shown} will list {}",
-            count(clients.addresses().len() as u64, "client")
-        ),
+        Ok(clients) => format!("{shown} will list {}", count(clients.addresses().len() as u64, "client")),
         Err(fault) => stays(file, &fault),
     }];
     let name = file.file_name().map(|name| name.to_string_lossy());
     if let (RestartMethod::Run(words), Some(name)) = (&proxy.process, name)
         && !words.iter().any(|word| word.contains(name.as_ref()))
     {
-        remarks.push(format!(
-            "run is missing \"-w\", \"{shown}\": without it BDRP accepts all clients"
-        ));
+        remarks.push(format!("run is missing \"-w\", \"{shown}\": without it BDRP accepts all clients"));
     }
     remarks
 }

@@ -54,9 +54,7 @@ pub(super) fn expand(words: &[String], file: Option<&Path>) -> Vec<String> {
 /// Builds a command that runs in its own process group, so that Ctrl-C in the agent's terminal does
 /// not reach it.
 pub(super) fn prepare(words: &[String], folder: &Path) -> Command {
-    let (program, arguments) = words
-        .split_first()
-        .map_or(("", [].as_slice()), |(first, rest)| (first, rest));
+    let (program, arguments) = words.split_first().map_or(("", [].as_slice()), |(first, rest)| (first, rest));
     let mut command = Command::new(program);
     command.args(arguments).process_group(0);
     if folder.is_dir() {
@@ -128,11 +126,7 @@ pub(super) fn signal(pid: u32, signal: Signal, group: bool) {
         return;
     };
     // An error means that the process has ended already.
-    let _ = if group {
-        kill_process_group(pid, signal)
-    } else {
-        kill_process(pid, signal)
-    };
+    let _ = if group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
 }
 
 async fn kill(child: &mut Child, group: bool) {

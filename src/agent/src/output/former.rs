@@ -148,8 +148,7 @@ impl FormerConnections {
     pub(super) fn spare(&self, present: &BTreeSet<Address>, process: &ProxyProcess) {
         let is_returning =
             |former: &FormerPrimary| former.connections == StaleConnections::All && present.contains(&former.address);
-        self.0
-            .list(is_returning, |to| process.connections(&self.0.listen(), to));
+        self.0.list(is_returning, |to| process.connections(&self.0.listen(), to));
     }
 
     /// Schedules closing the connections to `new` of the proxy that listens on `listen`.
@@ -288,9 +287,8 @@ impl FormerPrimaryState {
             let why = match killed.get(&address) {
                 None => {
                     // Keep watching after an empty scan: the proxy reconnects only when it has a request to send.
-                    let may_reopen = answering
-                        .get(&address)
-                        .is_some_and(|first| now.since(*first) < FUTILE_MS + WATCH_WINDOW_MS);
+                    let may_reopen =
+                        answering.get(&address).is_some_and(|first| now.since(*first) < FUTILE_MS + WATCH_WINDOW_MS);
                     if age >= WATCH_WINDOW_MS && !may_reopen {
                         known.remove(&address);
                     }
@@ -303,14 +301,8 @@ impl FormerPrimaryState {
                     // Count from the first reply: a primary that hung may reply late and still close the connections.
                     let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
                     is_futile.then(|| match connections {
-                        0 => (
-                            RestartReason::Open,
-                            "the old primary does not recognize the connections".to_owned(),
-                        ),
-                        _ => (
-                            RestartReason::Reopened,
-                            "the connections keep being reopened".to_owned(),
-                        ),
+                        0 => (RestartReason::Open, "the old primary does not recognize the connections".to_owned()),
+                        _ => (RestartReason::Reopened, "the connections keep being reopened".to_owned()),
                     })
                 }
                 Some(KillOutcome::Refused(why)) => Some((RestartReason::Open, why.clone())),
@@ -319,10 +311,7 @@ impl FormerPrimaryState {
                 Some(KillOutcome::Unreachable) => {
                     let left = open.get(&address).map_or(0, BTreeSet::len);
                     let why = || format!("the old primary is not responding, and {left} connections to it remain");
-                    former
-                        .method
-                        .restarts_for_hung(left)
-                        .then(|| (RestartReason::Open, why()))
+                    former.method.restarts_for_hung(left).then(|| (RestartReason::Open, why()))
                 }
             };
             if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
@@ -345,10 +334,7 @@ enum KillOutcome {
 
 /// Sends CLIENT KILL to the former primary for each connection in `open`.
 async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcome {
-    let place = HostPort {
-        host: former.address.ip.to_string(),
-        port: former.address.port,
-    };
+    let place = HostPort { host: former.address.ip.to_string(), port: former.address.port };
     let login = auth_request("", former.password.as_bytes());
     let requests: Vec<_> = open
         .iter()
@@ -367,10 +353,7 @@ async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcom
                 Reply::Error(why) if !why.contains("No such client") => Some(why.to_string()),
                 _ => None,
             });
-            let closed = answers
-                .iter()
-                .filter(|answer| !matches!(answer, Reply::Error(_)))
-                .count();
+            let closed = answers.iter().filter(|answer| !matches!(answer, Reply::Error(_))).count();
             match refusal {
                 Some(why) => KillOutcome::Refused(why),
                 None if closed == 0 && is_direct => KillOutcome::Ended,
@@ -390,9 +373,7 @@ async fn kill(former: &FormerPrimary, open: &BTreeSet<SocketAddr>) -> KillOutcom
 fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
     let Reply::Bulk(info) = info else { return false };
     let info = String::from_utf8_lossy(info);
-    let seen = info
-        .split(' ')
-        .find_map(|field| field.strip_prefix("addr=")?.parse::<SocketAddr>().ok());
+    let seen = info.split(' ').find_map(|field| field.strip_prefix("addr=")?.parse::<SocketAddr>().ok());
     seen.is_some_and(|seen| open.iter().all(|own| own.ip() == seen.ip().to_canonical()))
 }
 
@@ -433,10 +414,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_from_a_lookup_just_before_the_change_is_closed_on_a_shared_address() {
         let (state, proxy, instance) = one_former(StaleConnections::Existing);
-        let (owner, at) = (
-            SocketOwner::of(&state.listen()).unwrap(),
-            instance.local_addr().unwrap(),
-        );
+        let (owner, at) = (SocketOwner::of(&state.listen()).unwrap(), instance.local_addr().unwrap());
         let connecting = std::thread::spawn(move || {
             let (mut client, _) = proxy.accept().unwrap();
             client.read_exact(&mut [0]).unwrap();
@@ -464,10 +442,7 @@ mod tests {
     #[test]
     fn an_instance_that_is_left_again_during_a_scan_is_not_forgotten() {
         let former = FormerPrimary {
-            address: Address {
-                ip: [10, 1, 0, 5].into(),
-                port: 6_401,
-            },
+            address: Address { ip: [10, 1, 0, 5].into(), port: 6_401 },
             password: String::new(),
             method: FollowMethod::Restart,
             connections: StaleConnections::All,

@@ -86,11 +86,7 @@ impl DiscoveredGroups {
             if before.is_none() {
                 info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by address");
             }
-            let found = DiscoveredGroup {
-                server: server.ring_name(),
-                group,
-                address: server.address.clone(),
-            };
+            let found = DiscoveredGroup { server: server.ring_name(), group, address: server.address.clone() };
             known.insert(full, found);
         }
         let differs = known != self.known;
@@ -101,9 +97,7 @@ impl DiscoveredGroups {
 
 /// Returns the group that owns one of these instances.
 fn owner<'t>(addresses: &[Address], table: &'t RoutingTable) -> Option<&'t String> {
-    let mut owners = addresses
-        .iter()
-        .filter_map(|address| table.owners.get(address)?.as_ref());
+    let mut owners = addresses.iter().filter_map(|address| table.owners.get(address)?.as_ref());
     owners.next()
 }
 
@@ -190,11 +184,7 @@ mod tests {
         let by_name = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
         let mut table = RoutingTable::default();
         for (group, primary) in groups {
-            let route = Route {
-                primary: primary.parse().unwrap(),
-                version: 1,
-                replicas: BTreeSet::new(),
-            };
+            let route = Route { primary: primary.parse().unwrap(), version: 1, replicas: BTreeSet::new() };
             table.routes.insert((*group).to_owned(), route);
         }
         for (address, group) in owners {
@@ -232,17 +222,9 @@ mod tests {
         assert_eq!(first, kept);
         let moved = [("kept", "10.0.0.2:1"), ("other", "10.0.0.3:1")];
         let owners = [("10.0.0.1:1", "other"), ("10.0.0.3:1", "other")];
-        assert_eq!(
-            update(&mut found, TEXT, &moved, &owners),
-            kept,
-            "the instance has another group"
-        );
+        assert_eq!(update(&mut found, TEXT, &moved, &owners), kept, "the instance has another group");
         let written = TEXT.replace("10.0.0.1", "10.0.0.2");
-        assert_eq!(
-            update(&mut found, &written, &moved, &owners),
-            kept,
-            "the agent has written it"
-        );
+        assert_eq!(update(&mut found, &written, &moved, &owners), kept, "the agent has written it");
         let edited = TEXT.replace("10.0.0.1", "10.0.0.3");
         assert_eq!(update(&mut found, &edited, &moved, &owners).as_deref(), Some("other"));
     }

@@ -59,11 +59,7 @@ impl HookRunner {
             status_changed: status_changed.clone(),
         };
         commands.tasks.spawn_until_stopped("hook", task.run(input));
-        Self {
-            groups: hook.groups.clone(),
-            newest,
-            status,
-        }
+        Self { groups: hook.groups.clone(), newest, status }
     }
 
     /// Hands the latest routing table to the hook task. Groups that have not been looked up yet are
@@ -227,9 +223,5 @@ fn document(delivered: &RoutingTable, input: &HookInput) -> Option<HookPayload> 
             None => changes.push(change(None)),
         }
     }
-    differs.then(|| HookPayload {
-        cluster: input.table.cluster.clone(),
-        changes,
-        groups: input.table.routes.clone(),
-    })
+    differs.then(|| HookPayload { cluster: input.table.cluster.clone(), changes, groups: input.table.routes.clone() })
 }

@@ -75,9 +75,7 @@ fn host_name(server: &ProxyServer) -> Option<(&str, u16)> {
 
 pub(super) fn host_names<'t>(files: impl IntoIterator<Item = &'t Template>) -> BTreeSet<String> {
     let servers = files.into_iter().flat_map(Template::servers);
-    servers
-        .filter_map(|server| Some(host_name(server)?.0.to_owned()))
-        .collect()
+    servers.filter_map(|server| Some(host_name(server)?.0.to_owned())).collect()
 }
 
 /// Handle to the task that keeps the addresses of host names up to date.
@@ -103,9 +101,7 @@ impl BackgroundResolver {
             is_new
         });
         if is_new {
-            let all = self
-                .found
-                .wait_for(|found| names.iter().all(|name| found.0.contains_key(name)));
+            let all = self.found.wait_for(|found| names.iter().all(|name| found.0.contains_key(name)));
             let _ = tokio::time::timeout(FIRST_RESOLVE_TIMEOUT, all).await;
         }
         self.found.borrow_and_update().clone()

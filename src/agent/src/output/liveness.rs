@@ -56,12 +56,7 @@ impl Liveness {
     /// Returns an error message for the agent's status if the proxy is hung.
     pub(super) fn fault(&self) -> Option<String> {
         let is_hanging = self.hangs.load(Ordering::Relaxed);
-        is_hanging.then(|| {
-            format!(
-                "the proxy is running but not responding to clients at {}",
-                *lock(&self.listen)
-            )
-        })
+        is_hanging.then(|| format!("the proxy is running but not responding to clients at {}", *lock(&self.listen)))
     }
 
     async fn run(self: Arc<Self>, changed: Arc<Notify>) {
@@ -124,9 +119,6 @@ mod tests {
         let (answered, ()) = tokio::join!(answers(&address, SOON), closes);
         assert!(answered, "it closes connections with requests that it does not know");
         drop(listener);
-        assert!(
-            answers(&address, SOON).await,
-            "without a listener this is not the question"
-        );
+        assert!(answers(&address, SOON).await, "without a listener this is not the question");
     }
 }

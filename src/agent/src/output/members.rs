@@ -42,12 +42,7 @@ impl MemberHistory {
         let known: BTreeMap<_, _> = file.load().unwrap_or_default();
         let saved = known.clone();
         let hosts = ResolvedHosts::default();
-        Self {
-            file,
-            known,
-            saved,
-            hosts,
-        }
+        Self { file, known, saved, hosts }
     }
 
     /// Saves the addresses if there are new ones.
@@ -76,21 +71,16 @@ impl MemberHistory {
             let (server, group) = (&template.servers()[*index], &by_name.groups[index]);
             // The template may hold a placeholder,
             // which an earlier agent replaced with a member's address in the proxy's file.
-            let was_moved = || {
-                present
-                    .get(server)
-                    .is_some_and(|present| self.is_member(group, present, table))
-            };
+            let was_moved = || present.get(server).is_some_and(|present| self.is_member(group, present, table));
             if self.is_member(group, server, table) || (!before.contains_key(group) && was_moved()) {
                 self.add(group, normalised_address(server));
             } else if by_name.is_explicitly_mapped(*index, template) {
                 // The operator's explicit mapping applies even if the server is not a member.
             } else if self.known.contains_key(group) {
                 resolved.groups.remove(index);
-                resolved.untracked.push(UntrackedServer {
-                    server: full_name(server),
-                    reason: not_a_member(server, group),
-                });
+                resolved
+                    .untracked
+                    .push(UntrackedServer { server: full_name(server), reason: not_a_member(server, group) });
             } else {
                 resolved.undecided.insert(*index);
             }
@@ -141,11 +131,7 @@ fn normalised_address(server: &ProxyServer) -> String {
 }
 
 fn not_a_member(server: &ProxyServer, group: &str) -> String {
-    format!(
-        "{} was never a member of group {group}, and {}",
-        server.address,
-        hint(server)
-    )
+    format!("{} was never a member of group {group}, and {}", server.address, hint(server))
 }
 
 /// Describes the condition under which an undecided server tracks its group.
@@ -187,9 +173,7 @@ pub(super) fn pools_of_replicas(
     }
     let of_replicas = pools.into_iter().filter_map(|(pool, groups)| Some((pool, groups?)));
     let is_beside_others = |groups: &[&str]| groups.iter().any(|group| in_file[group].len() > 1);
-    of_replicas
-        .map(|(pool, groups)| (pool.to_owned(), is_beside_others(&groups)))
-        .collect()
+    of_replicas.map(|(pool, groups)| (pool.to_owned(), is_beside_others(&groups))).collect()
 }
 
 /// Returns the group member that the server points to, and whether it is a replica.
@@ -225,11 +209,7 @@ mod tests {
         let mut table = RoutingTable::default();
         for (group, port) in [("x", 1), ("y", 2)] {
             let [primary, replica] = ["10.0.0.1", "10.0.0.2"].map(|ip| at(&format!("{ip}:{port}")));
-            let route = Route {
-                primary,
-                version: 1,
-                replicas: BTreeSet::new(),
-            };
+            let route = Route { primary, version: 1, replicas: BTreeSet::new() };
             table.routes.insert(group.to_owned(), route);
             table.members.insert(group.to_owned(), [primary, replica].into());
         }

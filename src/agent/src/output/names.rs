@@ -104,11 +104,7 @@ impl HostsBlock {
     fn write_once(&mut self, wanted: &HostEntries) -> Result<(), String> {
         let path = self.path.display();
         let failed = |error: io::Error| format!("cannot write {path}: {error}");
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(&self.path)
-            .map_err(failed)?;
+        let file = OpenOptions::new().read(true).write(true).open(&self.path).map_err(failed)?;
         // Lock the file, because another agent on this host may be writing its own block.
         flock(&file, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
         let old = read_whole(&file).map_err(failed)?;
@@ -121,11 +117,7 @@ impl HostsBlock {
         new.extend(after);
         // Compare only this agent's lines: changes elsewhere, such as in another agent's block, affect no server.
         let found = own.as_slice();
-        if self
-            .written
-            .as_ref()
-            .is_some_and(|written| found != self.block(written).as_bytes())
-        {
+        if self.written.as_ref().is_some_and(|written| found != self.block(written).as_bytes()) {
             warn!(target: "cfgserver::agent", file = %path, "another program changed the server host names, restoring them");
             self.was_edited |= !found.is_empty();
         }
@@ -172,15 +164,8 @@ impl HostsBlock {
     }
 
     fn block(&self, wanted: &HostEntries) -> String {
-        let lines = wanted
-            .iter()
-            .map(|(name, ip)| format!("{:ADDRESS_WIDTH$} {name}\n", ip.to_string()));
-        format!(
-            "{}\n{}{}\n",
-            self.first_line(),
-            lines.collect::<String>(),
-            self.last_line()
-        )
+        let lines = wanted.iter().map(|(name, ip)| format!("{:ADDRESS_WIDTH$} {name}\n", ip.to_string()));
+        format!("{}\n{}{}\n", self.first_line(), lines.collect::<String>(), self.last_line())
     }
 
     /// Separates the agent's lines from the others. They are recognised by the ending of their names, because tools that
@@ -234,10 +219,7 @@ struct HostsParts {
 /// Reads the whole file. An oversized file is an error rather than truncated.
 fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > BYTES_MAX {
-        return Err(io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            "the file is larger than 8 MiB",
-        ));
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file is larger than 8 MiB"));
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
@@ -249,11 +231,7 @@ fn read_whole(mut file: &File) -> io::Result<Vec<u8>> {
 fn replace(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
     let same = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let changed = if old.len() == new.len() {
-        let behind = old
-            .iter()
-            .rev()
-            .zip(new.iter().rev())
-            .take_while(|(old, new)| old == new);
+        let behind = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new);
         same..new.len() - behind.count().min(new.len() - same)
     } else {
         same..new.len()
@@ -316,26 +294,16 @@ impl<'a> HostNamer<'a> {
     /// the old port, where the new host may run an instance of another group.
     pub(super) fn name(&self, pool: &str, server: &str, port: u16) -> String {
         let is_usual = |text: &str| {
-            let letters = text
-                .bytes()
-                .all(|letter| letter.is_ascii_alphanumeric() || b"-_.".contains(&letter));
+            let letters = text.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_.".contains(&letter));
             letters && !text.is_empty() && !text.starts_with(['-', '.']) && !text.ends_with('.') && !text.contains("..")
         };
-        let (prefix, ending) = (
-            format!("{server}.{pool}"),
-            format!("{port}.{}{}", self.id, crate::proxy_file::DOMAIN),
-        );
-        let is_unique = self
-            .users
-            .get(&prefix.to_ascii_lowercase())
-            .is_none_or(|users| *users == 1);
+        let (prefix, ending) = (format!("{server}.{pool}"), format!("{port}.{}{}", self.id, crate::proxy_file::DOMAIN));
+        let is_unique = self.users.get(&prefix.to_ascii_lowercase()).is_none_or(|users| *users == 1);
         if is_usual(server) && is_usual(pool) && is_unique && prefix.len() + ending.len() < 253 {
             return format!("{prefix}.{ending}");
         }
         let letters = prefix.chars().take(40);
-        let label: String = letters
-            .map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' })
-            .collect();
+        let label: String = letters.map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
         let hash = digest(&format!("{pool}\0{server}"));
         format!("h{}-{}.{ending}", &hash[..12], label.trim_end_matches('-')).replace("-.", ".")
     }
@@ -348,11 +316,7 @@ mod tests {
 
     fn meanings(last: u8) -> HostEntries {
         let name = |server: &str| format!("{server}.sigma.6401.3fa9.cfgserver");
-        [
-            (name("s1"), IpAddr::from([10, 1, 0, last])),
-            (name("s2"), IpAddr::from([10, 1, 0, 2])),
-        ]
-        .into()
+        [(name("s1"), IpAddr::from([10, 1, 0, last])), (name("s2"), IpAddr::from([10, 1, 0, 2]))].into()
     }
 
     fn block(path: &Path) -> HostsBlock {
@@ -365,12 +329,7 @@ mod tests {
     fn names_have_a_block_and_other_lines_stay() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("hosts");
-        for before in [
-            "",
-            "127.0.0.1 localhost\n",
-            "127.0.0.1 localhost",
-            "\u{feff}127.0.0.1\tlocalhost\r\n",
-        ] {
+        for before in ["", "127.0.0.1 localhost\n", "127.0.0.1 localhost", "\u{feff}127.0.0.1\tlocalhost\r\n"] {
             fs::write(&path, before).unwrap();
             let mut hosts = block(&path);
             hosts.write(&meanings(7)).unwrap();
@@ -381,21 +340,14 @@ mod tests {
             );
             hosts.write(&meanings(117)).unwrap();
             let moved = fs::read_to_string(&path).unwrap();
-            assert_eq!(
-                moved,
-                written.replace("10.1.0.7  ", "10.1.0.117"),
-                "one write of the same length"
-            );
+            assert_eq!(moved, written.replace("10.1.0.7  ", "10.1.0.117"), "one write of the same length");
             // Another program adds a line, and then a restarted agent updates the block.
             fs::write(&path, format!("{moved}10.0.0.9 mine\n")).unwrap();
             block(&path).write(&meanings(7)).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), format!("{written}10.0.0.9 mine\n"));
             block(&path).remove().unwrap();
             let left = fs::read_to_string(&path).unwrap();
-            assert_eq!(
-                left.replace('\n', ""),
-                format!("{before}10.0.0.9 mine").replace('\n', "")
-            );
+            assert_eq!(left.replace('\n', ""), format!("{before}10.0.0.9 mine").replace('\n', ""));
         }
     }
 
@@ -411,10 +363,7 @@ mod tests {
         assert!(hosts.has_changed());
         hosts.write(&meanings(7)).unwrap();
         let text = fs::read_to_string(&path).unwrap();
-        assert!(
-            text.starts_with("127.0.0.1 other\n# cfgserver agent 3fa9") && text.contains("s2.sigma"),
-            "{text}"
-        );
+        assert!(text.starts_with("127.0.0.1 other\n# cfgserver agent 3fa9") && text.contains("s2.sigma"), "{text}");
         fs::write(&path, format!("{text}10.0.0.9 mine\n")).unwrap();
         hosts.write(&meanings(8)).unwrap();
         hosts.write(&meanings(7)).unwrap();
@@ -463,10 +412,8 @@ mod tests {
             format!("{name}:\n  servers:\n{}", lines.collect::<String>())
         };
         let long = "x".repeat(300);
-        let text = pool(
-            "c",
-            &["s1", "a.b", "S2", "s2", "10.0.0.1:6401", "10.0.0.1-6401", "ü", &long],
-        ) + &pool("b.c", &["a"]);
+        let text =
+            pool("c", &["s1", "a.b", "S2", "s2", "10.0.0.1:6401", "10.0.0.1-6401", "ü", &long]) + &pool("b.c", &["a"]);
         let template = Template::parse(&text, crate::ProxyKind::Nutcracker).unwrap();
         let namer = HostNamer::new(&template, "3fa9");
         let name = |server: &crate::proxy_file::ProxyServer| namer.name(&server.pool, &server.ring_name(), 6401);
@@ -489,11 +436,7 @@ mod tests {
         };
         assert_eq!(fault("passwd: files\nhosts:  files dns\n"), None);
         assert_eq!(fault("passwd: files\n"), None);
-        assert!(
-            fault("hosts: resolve [!UNAVAIL=return] files\n")
-                .unwrap()
-                .contains("'resolve' before 'files'")
-        );
+        assert!(fault("hosts: resolve [!UNAVAIL=return] files\n").unwrap().contains("'resolve' before 'files'"));
         assert_eq!(lookup_fault(&folder.path().join("none")), None);
     }
 }

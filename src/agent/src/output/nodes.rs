@@ -63,11 +63,7 @@ impl SavedNodes {
 impl TrackedNodes {
     pub(super) fn open(state_dir: &Path) -> Self {
         let file = SavedFile::new(state_dir, "nodes.json");
-        Self {
-            saved: file.load().unwrap_or_default(),
-            file,
-            awaits_permit: false,
-        }
+        Self { saved: file.load().unwrap_or_default(), file, awaits_permit: false }
     }
 
     /// Adopts the cluster's nodes, unless that changes `template` and the proxy may not restart now.
@@ -76,10 +72,7 @@ impl TrackedNodes {
         if nodes.is_empty() || *nodes == self.saved.present {
             return;
         }
-        let next = SavedNodes {
-            present: nodes.clone(),
-            ever: &self.saved.ever | nodes,
-        };
+        let next = SavedNodes { present: nodes.clone(), ever: &self.saved.ever | nodes };
         if next.apply_to(template) != self.saved.apply_to(template) {
             self.awaits_permit = !permitted;
             if self.awaits_permit {
@@ -108,19 +101,12 @@ mod tests {
     #[test]
     fn a_list_follows_the_nodes_if_it_has_had_one_of_their_hosts() {
         let set = |addresses: &[&str]| BTreeSet::from_iter(addresses.iter().map(|address| (*address).to_owned()));
-        let nodes = SavedNodes {
-            present: set(&["b:1", "c:1"]),
-            ever: set(&["a:1", "b:1", "c:1"]),
-        };
+        let nodes = SavedNodes { present: set(&["b:1", "c:1"]), ever: set(&["a:1", "b:1", "c:1"]) };
         assert_eq!(nodes.wanted(&["a:1"]), set(&["b:1", "c:1"]));
         assert_eq!(nodes.wanted(&["a:2", "b:2"]), set(&["b:2", "c:2"]), "a dedicated port");
         assert_eq!(nodes.wanted(&["a:2", "b:3"]), set(&[]), "the port of c is unknown");
         assert_eq!(nodes.wanted(&["balancer:1"]), set(&[]));
         assert_eq!(nodes.wanted(&["a:1", "balancer:1"]), set(&["b:1", "balancer:1", "c:1"]));
-        assert_eq!(
-            nodes.wanted(&["b:2", "x:2"]),
-            set(&[]),
-            "real Sentinels, one beside a node"
-        );
+        assert_eq!(nodes.wanted(&["b:2", "x:2"]), set(&[]), "real Sentinels, one beside a node");
     }
 }

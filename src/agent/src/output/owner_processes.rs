@@ -53,10 +53,7 @@ impl OwnerProcesses {
         found.retain(|(_, connection)| users.contains(&connection.user));
         let inodes = Vec::from_iter(found.iter().map(|(_, connection)| connection.inode));
         let mut known = lock(&self.known);
-        if inodes
-            .iter()
-            .any(|inode| !known.own.contains(inode) && !known.foreign.contains(inode))
-        {
+        if inodes.iter().any(|inode| !known.own.contains(inode) && !known.foreign.contains(inode)) {
             if self.are_only_processes_of(&users) {
                 if known.own.len() > SOCKETS_MAX {
                     known.own.clear();

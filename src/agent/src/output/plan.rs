@@ -180,10 +180,7 @@ impl ServerGroups {
     pub(super) fn is_explicitly_mapped(&self, index: usize, template: &Template) -> bool {
         let server = &template.servers()[index];
         let is_same = |other: &usize| *other != index && template.servers()[*other].address == server.address;
-        let mut others = self
-            .mapped
-            .iter()
-            .filter(|other| self.groups.get(other) == self.groups.get(&index));
+        let mut others = self.mapped.iter().filter(|other| self.groups.get(other) == self.groups.get(&index));
         self.mapped.contains(&index) && (is_placeholder(server) || others.any(is_same))
     }
 
@@ -206,12 +203,8 @@ impl ServerGroups {
         self.mapped.retain(follows);
         self.only_named.retain(follows);
         self.unnamed.retain(|index, _| follows(index));
-        let pinned: BTreeSet<String> = template
-            .servers()
-            .iter()
-            .filter(|server| for_reads.contains(&server.pool))
-            .map(full_name)
-            .collect();
+        let pinned: BTreeSet<String> =
+            template.servers().iter().filter(|server| for_reads.contains(&server.pool)).map(full_name).collect();
         self.untracked.retain(|untracked| !pinned.contains(&untracked.server));
         self
     }
@@ -252,10 +245,7 @@ pub(super) fn plan(
                         .to_owned(),
                 });
                 Ok(table.routes.get(group).map(|route| ServerAddresses {
-                    primary: Address {
-                        ip: NOWHERE,
-                        ..route.primary
-                    },
+                    primary: Address { ip: NOWHERE, ..route.primary },
                     replicas: (kind == ProxyKind::Bdrp).then(Vec::new),
                 }))
             }
@@ -302,9 +292,7 @@ pub(super) fn plan(
         primaries.insert(full_name(server), placement.primary);
         let group = &groups.groups[index];
         let is_member = |address: &Address| table.has_member(group, *address);
-        let found = old.map_or(Some(ServerDifference::Primary), |old| {
-            difference(old, placement, is_member)
-        });
+        let found = old.map_or(Some(ServerDifference::Primary), |old| difference(old, placement, is_member));
         differences.extend(found.map(|found| (full_name(server), found)));
         let before = old.unwrap_or(server);
         if let Some(route) = table.routes.get(group)
@@ -319,13 +307,7 @@ pub(super) fn plan(
             });
         }
     }
-    Ok(OutputPlan {
-        text,
-        moves,
-        primaries,
-        differences,
-        stuck,
-    })
+    Ok(OutputPlan { text, moves, primaries, differences, stuck })
 }
 
 /// The ring with which the proxy's process routes the keys of a pool.
@@ -416,25 +398,14 @@ impl ReadChoice<'_> {
             let keeps_proxy = |present: Address| present == *replica || self.uses_names && present.port == replica.port;
             let restarts = !self.present.is_some_and(keeps_proxy);
             let is_remote = self.remote.is_some_and(|remote| remote.contains(replica));
-            (
-                sheds(replica),
-                restarts,
-                is_remote,
-                digest(&format!("{} {replica}", self.seed)),
-            )
+            (sheds(replica), restarts, is_remote, digest(&format!("{} {replica}", self.seed)))
         };
         let best = replicas.filter(|replica| *replica != route.primary).min_by_key(rank);
         let primary = match self.fallback {
             ReadFallback::Primary => best.filter(|best| !sheds(best)).unwrap_or(route.primary),
-            ReadFallback::Unreachable => best.unwrap_or(Address {
-                ip: NOWHERE,
-                port: route.primary.port,
-            }),
+            ReadFallback::Unreachable => best.unwrap_or(Address { ip: NOWHERE, port: route.primary.port }),
         };
-        ServerAddresses {
-            primary,
-            replicas: None,
-        }
+        ServerAddresses { primary, replicas: None }
     }
 }
 
@@ -459,20 +430,14 @@ fn group_placement(
             Some(replicas.iter().filter(usable).copied().collect())
         }
     };
-    Ok(Some(ServerAddresses {
-        primary: route.primary,
-        replicas,
-    }))
+    Ok(Some(ServerAddresses { primary: route.primary, replicas }))
 }
 
 /// Returns a server's addresses in the current config; `None` if its primary is a host name.
 fn present_placement(kind: ProxyKind, server: &ProxyServer) -> Option<ServerAddresses> {
     let addresses = server.replica_addresses();
     let complete = kind == ProxyKind::Bdrp && addresses.len() == server.replicas.len();
-    Some(ServerAddresses {
-        primary: server.primary()?,
-        replicas: complete.then_some(addresses),
-    })
+    Some(ServerAddresses { primary: server.primary()?, replicas: complete.then_some(addresses) })
 }
 
 /// Renders the template with the placements. A placement that the config format cannot express is
@@ -489,10 +454,7 @@ fn render(
         let alone = BTreeMap::from([(*index, placement.clone())]);
         let fault = template.render(&alone).err();
         if let Some(fault) = &fault {
-            stuck.push(UntrackedServer {
-                server: full_name(&template.servers()[*index]),
-                reason: fault.to_string(),
-            });
+            stuck.push(UntrackedServer { server: full_name(&template.servers()[*index]), reason: fault.to_string() });
         }
         fault.is_none()
     });

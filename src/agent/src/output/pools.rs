@@ -92,9 +92,7 @@ impl TrackedPools {
     pub(super) fn add_needed(&self, source: &Template, needed: &mut NeededGroups) {
         let pools = source.pools().filter_map(|pool| self.names.tracked_pool(pool));
         needed.pools.extend(pools.map(str::to_owned));
-        needed
-            .groups
-            .extend(self.saved.pools.values().flat_map(TrackedTopology::groups));
+        needed.groups.extend(self.saved.pools.values().flat_map(TrackedTopology::groups));
         needed.groups.extend(self.compared.iter().cloned());
         needed.members.extend(self.compared.iter().cloned());
     }
@@ -120,10 +118,8 @@ impl TrackedPools {
             };
             let name = name.to_owned();
             let newest = table.pools.get(&name).map(AsRef::as_ref);
-            let hold = newest.and_then(|newest| {
-                self.take_over(pool, newest, source, present_file, table, permitted)
-                    .err()
-            });
+            let hold =
+                newest.and_then(|newest| self.take_over(pool, newest, source, present_file, table, permitted).err());
             self.needs_more_lookups |= matches!(hold, Some(TopologyBlocker::AwaitingLookups));
             if let (Some(_), Some(newest), Some(known)) = (&hold, newest, self.saved.pools.get_mut(pool)) {
                 known.take_clients(newest);
@@ -201,10 +197,7 @@ impl TrackedPools {
         let shapes = BTreeMap::from([(pool.to_owned(), newest.ring_spec())]);
         let shaped = source.with_rings(&shapes).map_err(|error| fault(&error))?;
         shaped.nested().map_err(|error| fault(&error))?;
-        let stays = || {
-            file.with_rings(&shapes)
-                .is_ok_and(|reshaped| reshaped.text() == file.text())
-        };
+        let stays = || file.with_rings(&shapes).is_ok_and(|reshaped| reshaped.text() == file.text());
         let is_same_file = is_same_file && (followed.is_some() || stays());
         if !is_same_file {
             let is_urgent = followed.is_some_and(|known| newest.has_moved_since(known));
@@ -250,9 +243,7 @@ impl TrackedPools {
     /// Returns the endpoint of each server of a pool, by its name in the hash ring.
     fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, ServerEndpoint> {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
-        servers
-            .map(|server| (server.ring_name(), self.hosts.endpoint(server)))
-            .collect()
+        servers.map(|server| (server.ring_name(), self.hosts.endpoint(server))).collect()
     }
 
     fn has_reads(&self, document: &TrackedTopology) -> bool {
@@ -304,10 +295,8 @@ impl TrackedPools {
     /// addresses.
     pub(super) fn fingerprint(&self) -> String {
         let ring = |(pool, RingSpec { rules, servers }): (String, RingSpec)| {
-            let servers: Vec<_> = servers
-                .into_iter()
-                .map(|server| (server.name, server.weight, server.part_of))
-                .collect();
+            let servers: Vec<_> =
+                servers.into_iter().map(|server| (server.name, server.weight, server.part_of)).collect();
             // Keep this format stable: its digest is in `running.json`, so a change restarts BDRP on an agent upgrade.
             let (hash, distribution, tag) = (rules.hash, rules.distribution, rules.hash_tag);
             format!("{pool} Rules {{ hash: {hash:?}, distribution: {distribution:?}, hash_tag: {tag:?} }} {servers:?}")
@@ -375,9 +364,7 @@ impl TrackedPools {
         let mut versions = BTreeMap::new();
         for (pool, runs) in &self.running {
             if let Some(document) = self.saved.pools.get(pool) {
-                let lowest = versions
-                    .entry(document.effective_pool().to_owned())
-                    .or_insert_with(|| runs.clone());
+                let lowest = versions.entry(document.effective_pool().to_owned()).or_insert_with(|| runs.clone());
                 if runs.0 < lowest.0 {
                     lowest.clone_from(runs);
                 }
@@ -415,9 +402,7 @@ impl TrackedPools {
 pub(super) fn makes_same_file(kind: ProxyKind, one: &TrackedTopology, other: &TrackedTopology) -> bool {
     let groups = |document: &TrackedTopology| -> BTreeMap<_, _> {
         let servers = document.servers.iter();
-        servers
-            .map(|server| (server.name.clone(), server.group.clone()))
-            .collect()
+        servers.map(|server| (server.name.clone(), server.group.clone())).collect()
     };
     let reads = |document: &TrackedTopology| document.reads.as_ref().map(|reads| reads.replicas.clone());
     is_same_ring(&one.ring_spec(), &other.ring_spec())
@@ -473,20 +458,14 @@ pub(super) fn check_key_moves(
     if present.rules != wanted.rules {
         reasons.push("the hash, distribution or hash tag differs".to_owned());
     }
-    let stranger = present
-        .servers
-        .iter()
-        .find(|server| !document.servers.iter().any(|other| leads_to(server, other)));
+    let stranger = present.servers.iter().find(|server| !document.servers.iter().any(|other| leads_to(server, other)));
     if let Some(server) = stranger {
         let address = match places.get(&server.name) {
             Some(ServerEndpoint::Resolved(addresses)) => addresses.first().map(|address| format!(" ({address})")),
             _ => None,
         };
         let address = address.unwrap_or_default();
-        reasons.push(format!(
-            "server {}{address} is not in any of the pool's groups",
-            server.name
-        ));
+        reasons.push(format!("server {}{address} is not in any of the pool's groups", server.name));
     }
     if share.is_zero() && present.rules.hash_tag == wanted.rules.hash_tag {
         return Ok(());

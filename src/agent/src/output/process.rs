@@ -50,11 +50,7 @@ impl ProxyProcess {
     pub(super) fn find_blocking(&self, listen: &str) -> Option<Arc<SocketOwner>> {
         self.known(listen).unwrap_or_else(|| {
             let owner = SocketOwner::of(listen).map(Arc::new);
-            *lock(&self.last) = Some(Search {
-                listen: listen.to_owned(),
-                at: self.clock.now(),
-                owner: owner.clone(),
-            });
+            *lock(&self.last) = Some(Search { listen: listen.to_owned(), at: self.clock.now(), owner: owner.clone() });
             owner
         })
     }
@@ -64,9 +60,7 @@ impl ProxyProcess {
             return known;
         }
         let process = self.clone();
-        tokio::task::spawn_blocking(move || process.find_blocking(&listen))
-            .await
-            .ok()?
+        tokio::task::spawn_blocking(move || process.find_blocking(&listen)).await.ok()?
     }
 
     /// Forgets the process after a restart, which its predecessor may outlive.

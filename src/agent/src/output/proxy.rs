@@ -151,10 +151,7 @@ impl ManagedProxy {
                     args: expand(words, Some(&proxy.output)),
                     folder: commands.folder.clone(),
                     identity_file: SavedFile::new(&config.state_dir, "child.json"),
-                    mark: config
-                        .state_dir
-                        .canonicalize()
-                        .unwrap_or_else(|_| config.state_dir.clone()),
+                    mark: config.state_dir.canonicalize().unwrap_or_else(|_| config.state_dir.clone()),
                     status_changed: status_changed.clone(),
                     clock,
                 },
@@ -210,9 +207,7 @@ impl ManagedProxy {
     /// Starts the task that points host names at the primaries of these tables.
     pub(super) fn follow_primaries(&self, tables: watch::Receiver<Arc<RoutingTable>>) {
         if let Some(named) = self.named.clone() {
-            self.commands
-                .tasks
-                .spawn_until_stopped("names", follow_primaries(named, tables));
+            self.commands.tasks.spawn_until_stopped("names", follow_primaries(named, tables));
         }
     }
 
@@ -325,12 +320,7 @@ impl ManagedProxy {
             true => self.restart().await,
             false => Ok(0),
         };
-        let outcome = written.and_then(|plan| {
-            Ok(ApplyOutcome::Applied {
-                moved: plan.moves,
-                proxy_down_ms: started?,
-            })
-        });
+        let outcome = written.and_then(|plan| Ok(ApplyOutcome::Applied { moved: plan.moves, proxy_down_ms: started? }));
         self.record(outcome, table)
     }
 
@@ -403,10 +393,7 @@ impl ManagedProxy {
         if self.proxy.kind == ProxyKind::Bdrp {
             self.check_not_overwritten(table)?;
         }
-        Ok(ApplyOutcome::Applied {
-            moved: plan.moves,
-            proxy_down_ms,
-        })
+        Ok(ApplyOutcome::Applied { moved: plan.moves, proxy_down_ms })
     }
 
     /// Installs a new config if the current one differs from the plan. The caller must then restart
@@ -522,9 +509,7 @@ impl ManagedProxy {
         let checked = self.commands.run(job).await;
         checked.map(drop).map_err(|reason| {
             let remarks = self.template.remarks().into_iter().take(1);
-            let remarks: String = remarks
-                .map(|(line, remark)| format!("; line {line}: {remark}"))
-                .collect();
+            let remarks: String = remarks.map(|(line, remark)| format!("; line {line}: {remark}")).collect();
             format!("the new file failed the check, keeping the old one: {reason}{remarks}")
         })
     }
@@ -591,10 +576,7 @@ impl ManagedProxy {
     }
 
     fn set_running(&mut self, digest: Option<String>, restart_pending: bool) {
-        let running = RunningConfig {
-            digest,
-            restart_pending,
-        };
+        let running = RunningConfig { digest, restart_pending };
         if self.running.as_ref() != Some(&running) {
             self.running_file.save(&running);
             self.running = Some(running);

@@ -36,10 +36,7 @@ pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
     let hosts = HostsBlock::new(hosts_path, path);
     // The names stay until the proxy has restarted, because it resolves them for each new connection.
     if let (RestartMethod::Restart(args), true) = (&proxy.process, hosts.exists() || !file.names().is_empty()) {
-        let commands = CommandRunner {
-            folder: config.folder().to_owned(),
-            tasks: Tasks::default(),
-        };
+        let commands = CommandRunner { folder: config.folder().to_owned(), tasks: Tasks::default() };
         let job = CommandInvocation {
             args,
             file: Some(path),
@@ -47,17 +44,11 @@ pub async fn release(config: &Config) -> anyhow::Result<Vec<String>> {
             spares_group: true,
             ..CommandInvocation::default()
         };
-        commands
-            .run(job)
-            .await
-            .map_err(|why| anyhow!("the restart failed: {why}"))?;
+        commands.run(job).await.map_err(|why| anyhow!("the restart failed: {why}"))?;
         lines.push("the proxy was restarted".to_owned());
     }
     hosts.remove().map_err(cannot("write", hosts_path))?;
-    lines.push(format!(
-        "{} no longer has host names from this agent",
-        hosts_path.display()
-    ));
+    lines.push(format!("{} no longer has host names from this agent", hosts_path.display()));
     let is_forgotten = match file.listen() {
         Some(listen) => forget_proxy(&Connector::new(config), &config.nodes, listen).await,
         None => true,

@@ -48,9 +48,7 @@ impl RequestRates {
         if let Some(address) = address {
             tasks.spawn_until_stopped(
                 "statistics",
-                requests
-                    .clone()
-                    .run(address.to_string(), listen.unwrap_or_default().to_owned()),
+                requests.clone().run(address.to_string(), listen.unwrap_or_default().to_owned()),
             );
         }
         requests
@@ -99,10 +97,7 @@ impl RequestRates {
         let at = self.clock.now();
         tokio::time::sleep(REQUERY_DELAY).await;
         let counted = ProxyCounters::read(&ask(address).await?);
-        Ok((
-            counted.ok_or(io::Error::other("the reply is not twemproxy statistics"))?,
-            at,
-        ))
+        Ok((counted.ok_or(io::Error::other("the reply is not twemproxy statistics"))?, at))
     }
 }
 
@@ -146,9 +141,7 @@ impl ProxyCounters {
             let servers = pool.values().filter_map(|server| server.get("requests")?.as_u64());
             servers.fold(0, u64::saturating_add)
         };
-        let pools = document
-            .iter()
-            .filter_map(|(name, pool)| Some((name, pool.as_object()?)));
+        let pools = document.iter().filter_map(|(name, pool)| Some((name, pool.as_object()?)));
         Some(Self {
             started: number("timestamp")?.checked_sub(number("uptime")?)?,
             requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect(),
@@ -170,15 +163,12 @@ impl CounterSamples {
     /// Adds a sample and returns the requests per second since the oldest one. Returns `None` for
     /// the first sample and after a proxy restart.
     fn add(&mut self, counted: ProxyCounters, at: Instant) -> Option<BTreeMap<String, u64>> {
-        self.0
-            .retain(|(earlier, then)| counted.continues(earlier) && at.since(*then) <= AVERAGE_MS);
+        self.0.retain(|(earlier, then)| counted.continues(earlier) && at.since(*then) <= AVERAGE_MS);
         let first = self.0.front().map(|(first, since)| (first, at.since(*since)));
         let per_second = first.filter(|(_, ms)| *ms > 0).map(|(first, ms)| {
             let grown = |(pool, now): (&String, &u64)| Some((pool.clone(), now - first.requests.get(pool)?));
             let grown = counted.requests.iter().filter_map(grown);
-            grown
-                .map(|(pool, number)| (pool, number.saturating_mul(1_000) / ms))
-                .collect()
+            grown.map(|(pool, number)| (pool, number.saturating_mul(1_000) / ms)).collect()
         });
         self.0.push_back((counted, at));
         per_second
@@ -197,10 +187,7 @@ mod tests {
 
     fn counted(started: i64, requests: &[(&str, u64)]) -> ProxyCounters {
         let requests = requests.iter().map(|(pool, number)| ((*pool).to_owned(), *number));
-        ProxyCounters {
-            started,
-            requests: requests.collect(),
-        }
+        ProxyCounters { started, requests: requests.collect() }
     }
 
     #[test]
@@ -209,15 +196,7 @@ mod tests {
         assert_eq!(ProxyCounters::read(DOCUMENT.as_bytes()), Some(expected));
         let latin1 = b"{\"uptime\":1,\"timestamp\":8,\"caf\xe9\":{}}";
         assert_eq!(ProxyCounters::read(latin1).unwrap().started, 7);
-        for other in [
-            "",
-            "{",
-            "-ERR unknown command\r\n",
-            "[]",
-            "{}",
-            "{\"uptime\":\"1\"}",
-            &DOCUMENT[..200],
-        ] {
+        for other in ["", "{", "-ERR unknown command\r\n", "[]", "{}", "{\"uptime\":\"1\"}", &DOCUMENT[..200]] {
             assert_eq!(ProxyCounters::read(other.as_bytes()), None, "{other}");
         }
     }

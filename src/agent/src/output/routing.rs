@@ -39,10 +39,7 @@ impl RoutingInput<'_> {
             let (why, address) = match (route, running, self.groups.reads.get(&index)) {
                 (None, ..) if self.topology_groups.contains_key(&full_name(server)) => continue,
                 (None, ..) if !self.is_expected_to_track(server) => continue,
-                (None, ..) => (
-                    UnroutedReason::NoGroup,
-                    running.or(addresses(server, self.hosts).first().copied()),
-                ),
+                (None, ..) => (UnroutedReason::NoGroup, running.or(addresses(server, self.hosts).first().copied())),
                 (Some(_), Some(address), Some(_)) if address.ip == NOWHERE => (UnroutedReason::NoReplica, None),
                 (Some(route), Some(address), Some(fallback)) if address != route.primary => {
                     if routing.reads.len() < ProxyRouting::READS_MAX {

@@ -38,9 +38,7 @@ pub(super) fn is_listening(listen: &str) -> bool {
 fn listeners(process: &str, listen: &str) -> Vec<Listener> {
     let listen = listen.split_whitespace().next().unwrap_or_default();
     if listen.starts_with('/') {
-        return listening(process, "unix")
-            .filter(|socket| socket.address == listen)
-            .collect();
+        return listening(process, "unix").filter(|socket| socket.address == listen).collect();
     }
     let tables = ["tcp", "tcp6"].into_iter();
     let all = tables.flat_map(|table| listening(process, table));
@@ -70,11 +68,7 @@ impl Listener {
         };
         let inode = fields.get(inode)?.parse().ok()?;
         let text = |place: usize| fields.get(place).copied().unwrap_or_default().to_owned();
-        (fields.get(3) == Some(&state)).then(|| Self {
-            inode,
-            address: text(address),
-            user: text(user),
-        })
+        (fields.get(3) == Some(&state)).then(|| Self { inode, address: text(address), user: text(user) })
     }
 
     fn has_port_of(&self, listen: &str) -> bool {
@@ -86,13 +80,9 @@ impl Listener {
     /// Whether the socket is bound to the IP address of `listen`, if both have a specific one. Two
     /// proxies may share a port.
     fn has_ip_of(&self, listen: &str) -> bool {
-        let wanted = listen
-            .rsplit_once(':')
-            .and_then(|(host, _)| host.parse::<IpAddr>().ok());
+        let wanted = listen.rsplit_once(':').and_then(|(host, _)| host.parse::<IpAddr>().ok());
         let own = address(&self.address).map(|own| own.ip());
-        wanted
-            .zip(own)
-            .is_none_or(|(wanted, own)| wanted == own || own.is_unspecified() || wanted.is_unspecified())
+        wanted.zip(own).is_none_or(|(wanted, own)| wanted == own || own.is_unspecified() || wanted.is_unspecified())
     }
 }
 
@@ -100,15 +90,10 @@ impl Listener {
 fn listening(process: &str, table: &'static str) -> impl Iterator<Item = Listener> + use<> {
     let file = File::open(format!("/proc/{process}/net/{table}")).ok();
     let lines = file.into_iter().flat_map(|file| BufReader::new(file).lines());
-    let sockets = lines
-        .skip(1)
-        .map_while(Result::ok)
-        .map(move |line| Listener::read(table, &line));
+    let sockets = lines.skip(1).map_while(Result::ok).map(move |line| Listener::read(table, &line));
     // TCP tables list the listening sockets first.
     // Stop after them, because a busy host has tens of thousands of connections.
-    sockets
-        .take_while(move |socket| socket.is_some() || table == "unix")
-        .flatten()
+    sockets.take_while(move |socket| socket.is_some() || table == "unix").flatten()
 }
 
 pub(super) fn sockets(pid: u32) -> BTreeSet<u64> {
@@ -143,18 +128,12 @@ impl SocketOwner {
             processes = with_sockets(&here, self::processes());
         }
         // A process that has exited during the search must not pass for one that the agent may not inspect.
-        let is_gone = || {
-            own_listeners("self", listen)
-                .iter()
-                .all(|now| here.iter().all(|then| then.inode != now.inode))
-        };
+        let is_gone =
+            || own_listeners("self", listen).iter().all(|now| here.iter().all(|then| then.inode != now.inode));
         if processes.is_empty() && is_gone() {
             return None;
         }
-        match (
-            processes.is_empty(),
-            here.into_iter().find(|socket| !socket.user.is_empty()),
-        ) {
+        match (processes.is_empty(), here.into_iter().find(|socket| !socket.user.is_empty())) {
             (false, _) => Some(Self::Processes(processes.into())),
             (true, Some(socket)) => Some(Self::User(socket.user)),
             (true, None) => None,
@@ -174,19 +153,14 @@ impl SocketOwner {
             let first = processes.first().map(ToString::to_string).unwrap_or_default();
             with_sockets(&own_listeners(&first, listen), processes.into_iter())
         });
-        found
-            .find(|found| !found.is_empty())
-            .map(|found| Self::Processes(found.into()))
+        found.find(|found| !found.is_empty()).map(|found| Self::Processes(found.into()))
     }
 
     /// Returns numbers that change when the proxy restarts.
     pub(super) fn identity(&self, listen: &str) -> Vec<u64> {
         match self {
             Self::Processes(processes) => processes.ids.iter().copied().map(u64::from).collect(),
-            Self::User(_) => own_listeners("self", listen)
-                .iter()
-                .map(|socket| socket.inode)
-                .collect(),
+            Self::User(_) => own_listeners("self", listen).iter().map(|socket| socket.inode).collect(),
         }
     }
 
@@ -244,9 +218,7 @@ pub(super) fn processes() -> impl Iterator<Item = u32> {
 fn looks_like_proxy(process: &u32) -> bool {
     let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line);
-    ["nutcracker", "twemproxy", ".yml", ".yaml"]
-        .iter()
-        .any(|word| line.contains(word))
+    ["nutcracker", "twemproxy", ".yml", ".yaml"].iter().any(|word| line.contains(word))
 }
 
 /// Returns the processes that hold one of these sockets.
@@ -276,11 +248,7 @@ mod tests {
         let own = sockets(std::process::id());
         let listener = std::os::unix::net::UnixListener::bind(folder.path().join("s")).unwrap();
         let fresh: BTreeSet<u64> = sockets(std::process::id()).difference(&own).copied().collect();
-        let count = || {
-            listening("self", "unix")
-                .filter(|socket| fresh.contains(&socket.inode))
-                .count()
-        };
+        let count = || listening("self", "unix").filter(|socket| fresh.contains(&socket.inode)).count();
         assert_eq!(count(), 1);
         assert!(count_listeners(std::process::id()) > 0);
         let path = folder.path().join("s").display().to_string();
@@ -317,10 +285,7 @@ mod tests {
         let to = listener.local_addr().unwrap();
         let wanted = BTreeSet::from([Address::new(to.ip(), to.port()).unwrap()]);
         let owner = SocketOwner::of(&to.to_string()).unwrap();
-        assert!(
-            matches!(&owner, SocketOwner::Processes(own) if own.ids.contains(&std::process::id())),
-            "{owner:?}"
-        );
+        assert!(matches!(&owner, SocketOwner::Processes(own) if own.ids.contains(&std::process::id())), "{owner:?}");
         assert!(!owner.has_exited() && owner.connections(&wanted).is_empty());
         let _client = net::connect(&to.to_string(), Duration::from_secs(1)).await.unwrap();
         let found = owner.connections(&wanted);

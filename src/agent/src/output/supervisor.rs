@@ -84,13 +84,8 @@ impl Supervisor {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let status = Arc::new(Mutex::new(ChildStatus::default()));
         let parts = Arc::new(parts);
-        let mut supervision = Supervision {
-            parts: parts.clone(),
-            status: status.clone(),
-            running: None,
-            restart_at: None,
-            pause_ms: 0,
-        };
+        let mut supervision =
+            Supervision { parts: parts.clone(), status: status.clone(), running: None, restart_at: None, pause_ms: 0 };
         let stopping = tasks.stopping();
         tasks.spawn("proxy", async move {
             tokio::select! {
@@ -99,11 +94,7 @@ impl Supervisor {
             }
             supervision.end().await;
         });
-        Self {
-            requests,
-            status,
-            parts,
-        }
+        Self { requests, status, parts }
     }
 
     /// Terminates proxies left running by a previous agent that was killed.
@@ -215,11 +206,7 @@ impl Supervision {
 
     fn start(&mut self) -> Result<(), String> {
         let mut command: Command = prepare(&self.parts.args, &self.parts.folder);
-        let spawned = command
-            .env(MARK, &self.parts.mark)
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .spawn();
+        let spawned = command.env(MARK, &self.parts.mark).stdin(Stdio::null()).kill_on_drop(true).spawn();
         let child = spawned.map_err(|error| format!("cannot run '{}': {error}", self.parts.args.join(" ")))?;
         let pid = child.id().unwrap_or_default();
         if let Some(identity) = ProcessIdentity::of(pid) {
@@ -231,11 +218,7 @@ impl Supervision {
             status.pid = Some(pid);
             status.started = Some(wall);
         });
-        self.running = Some(RunningChild {
-            child,
-            pid,
-            since: self.parts.clock.now(),
-        });
+        self.running = Some(RunningChild { child, pid, since: self.parts.clock.now() });
         Ok(())
     }
 
@@ -322,11 +305,7 @@ impl ProcessIdentity {
     pub(super) fn of(pid: u32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        Some(Self {
-            pid,
-            start: start_of(&stat)?,
-            boot: boot.trim().to_owned(),
-        })
+        Some(Self { pid, start: start_of(&stat)?, boot: boot.trim().to_owned() })
     }
 
     fn is_running(&self) -> bool {
@@ -362,10 +341,7 @@ pub(super) fn find_marked(folder: &Path) -> Vec<ProcessIdentity> {
         fs::read(format!("/proc/{pid}/environ"))
             .is_ok_and(|words| words.split(|byte| *byte == 0).any(|word| word == mark))
     };
-    pids.filter(|pid| *pid != own)
-        .filter(is_marked)
-        .filter_map(ProcessIdentity::of)
-        .collect()
+    pids.filter(|pid| *pid != own).filter(is_marked).filter_map(ProcessIdentity::of).collect()
 }
 
 /// Kills all processes that carry the marker, including those that have left the child's process
@@ -416,15 +392,9 @@ mod tests {
         }
         let own = ProcessIdentity::of(std::process::id()).unwrap();
         assert!(own.is_running());
-        let other = ProcessIdentity {
-            start: own.start + 1,
-            ..own.clone()
-        };
+        let other = ProcessIdentity { start: own.start + 1, ..own.clone() };
         assert!(!other.is_running());
-        let after_a_reboot = ProcessIdentity {
-            boot: "x".to_owned(),
-            ..own
-        };
+        let after_a_reboot = ProcessIdentity { boot: "x".to_owned(), ..own };
         assert!(!after_a_reboot.is_running());
     }
 }

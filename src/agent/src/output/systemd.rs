@@ -17,15 +17,8 @@ use super::command::{CommandInvocation, CommandRunner};
 /// Timeout for a `systemctl` call. The restart proceeds even without a reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The `systemctl` verbs that start a service which may already be running.
-const RESTARTS: [&str; 7] = [
-    "restart",
-    "try-restart",
-    "condrestart",
-    "reload-or-restart",
-    "try-reload-or-restart",
-    "force-reload",
-    "start",
-];
+const RESTARTS: [&str; 7] =
+    ["restart", "try-restart", "condrestart", "reload-or-restart", "try-reload-or-restart", "force-reload", "start"];
 /// Shell metacharacters. A command line that contains one is not parsed.
 const SHELL: &str = "'\"`$\\(){}<>*?[]#~=";
 
@@ -39,11 +32,8 @@ pub(super) struct SystemdCommand {
 impl SystemdCommand {
     /// Runs the command with a different verb, and returns its output.
     pub(super) async fn run_verb(&self, verb: &[&str], commands: &CommandRunner) -> Result<String, String> {
-        let job = CommandInvocation {
-            args: &self.with(verb),
-            timeout: REQUEST_TIMEOUT,
-            ..CommandInvocation::default()
-        };
+        let job =
+            CommandInvocation { args: &self.with(verb), timeout: REQUEST_TIMEOUT, ..CommandInvocation::default() };
         commands.run(job).await
     }
 
@@ -55,29 +45,19 @@ impl SystemdCommand {
     /// Finds `systemctl [OPTION ...] restart UNIT ...` or `service NAME restart` in a command, also
     /// after a wrapper such as `sudo` or inside a simple shell line.
     pub(super) fn find(words: &[String]) -> Option<Self> {
-        let program = |word: &String| {
-            Path::new(word)
-                .file_name()
-                .map(|name| name.to_string_lossy().into_owned())
-        };
+        let program = |word: &String| Path::new(word).file_name().map(|name| name.to_string_lossy().into_owned());
         let is = |name: &str| words.iter().position(|word| program(word).as_deref() == Some(name));
         let restarts = |word: &String| RESTARTS.contains(&word.as_str());
         if let Some(systemctl) = is("systemctl") {
             let verb = systemctl + 1 + words[systemctl + 1..].iter().position(restarts)?;
-            return Some(Self::new(
-                &words[..systemctl],
-                &words[systemctl..verb],
-                &words[verb + 1..],
-            ));
+            return Some(Self::new(&words[..systemctl], &words[systemctl..verb], &words[verb + 1..]));
         }
         if let Some(service) = is("service") {
             let [name, verb] = words[service + 1..].first_chunk()?;
             let systemctl = ["systemctl".to_owned()];
             return restarts(verb).then(|| Self::new(&words[..service], &systemctl, std::slice::from_ref(name)));
         }
-        let lines = words
-            .iter()
-            .filter(|word| word.contains("systemctl ") || word.contains("service "));
+        let lines = words.iter().filter(|word| word.contains("systemctl ") || word.contains("service "));
         let commands = lines.flat_map(|line| line.split([';', '&', '|', '\n']));
         let mut simple = commands.filter(|command| !command.contains(|letter| SHELL.contains(letter)));
         simple.find_map(|command| {
@@ -97,21 +77,13 @@ impl SystemdCommand {
         }
         before.extend_from_slice(systemctl);
         before.push("--no-ask-password".to_owned());
-        Self {
-            before,
-            after: units.to_vec(),
-        }
+        Self { before, after: units.to_vec() }
     }
 
     /// Returns the command's args with a different verb.
     fn with(&self, verb: &[&str]) -> Vec<String> {
         let verb = verb.iter().map(|word| (*word).to_owned());
-        self.before
-            .iter()
-            .cloned()
-            .chain(verb)
-            .chain(self.after.iter().cloned())
-            .collect()
+        self.before.iter().cloned().chain(verb).chain(self.after.iter().cloned()).collect()
     }
 }
 
@@ -196,10 +168,7 @@ fn time_span(text: &str) -> Option<Duration> {
     let part = |part: &str| {
         let unit = part.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
         let number: f64 = part[..part.len() - unit.len()].parse().ok()?;
-        let seconds = UNITS
-            .iter()
-            .find(|(name, _)| *name == unit)
-            .map_or(1e-6, |(_, seconds)| *seconds);
+        let seconds = UNITS.iter().find(|(name, _)| *name == unit).map_or(1e-6, |(_, seconds)| *seconds);
         Duration::try_from_secs_f64(number * seconds).ok()
     };
     text.split_whitespace().map(part).sum()
@@ -217,18 +186,12 @@ mod tests {
     #[test]
     fn commands_that_end_at_systemd_are_recognised() {
         for (command, expected) in [
-            (
-                &["systemctl", "restart", "a"][..],
-                "systemctl --no-ask-password reset-failed a",
-            ),
+            (&["systemctl", "restart", "a"][..], "systemctl --no-ask-password reset-failed a"),
             (
                 &["sudo", "/bin/systemctl", "--user", "try-restart", "a", "b@1"],
                 "sudo -n /bin/systemctl --user --no-ask-password reset-failed a b@1",
             ),
-            (
-                &["/usr/sbin/service", "a", "restart"],
-                "systemctl --no-ask-password reset-failed a",
-            ),
+            (&["/usr/sbin/service", "a", "restart"], "systemctl --no-ask-password reset-failed a"),
             (
                 &["sh", "-c", "date >> log; sudo systemctl restart a && true"],
                 "sudo -n systemctl --no-ask-password reset-failed a",

@@ -65,11 +65,7 @@ pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> 
         let address = Address::new(connection.remote.ip(), connection.remote.port()).ok()?;
         to.contains(&address).then_some((address, connection))
     };
-    families
-        .into_iter()
-        .flat_map(of_family)
-        .filter_map(with_place)
-        .collect()
+    families.into_iter().flat_map(of_family).filter_map(with_place).collect()
 }
 
 /// Queries netlink for connections to this range of ports, which leaves out those of clients. Returns `None` if the kernel refuses.
@@ -210,10 +206,7 @@ mod tests {
         assert_eq!((connection.user.as_str(), connection.inode), ("1000", 92837));
         let mapped = address("0000000000000000FFFF00000100007F:0050").unwrap();
         assert_eq!(mapped.to_string(), "127.0.0.1:80");
-        assert_eq!(
-            address("00000000000000000000000001000000:0050").unwrap().to_string(),
-            "[::1]:80"
-        );
+        assert_eq!(address("00000000000000000000000001000000:0050").unwrap().to_string(), "[::1]:80");
     }
 
     #[tokio::test]

@@ -20,18 +20,11 @@ b:
 
 fn table(routes: &[(&str, &str)]) -> RoutingTable {
     let route = |(group, primary): &(&str, &str)| {
-        let route = Route {
-            primary: primary.parse().unwrap(),
-            version: 7,
-            replicas: ["10.1.1.1:1".parse().unwrap()].into(),
-        };
+        let route =
+            Route { primary: primary.parse().unwrap(), version: 7, replicas: ["10.1.1.1:1".parse().unwrap()].into() };
         ((*group).to_owned(), route)
     };
-    RoutingTable {
-        cluster: None,
-        routes: routes.iter().map(route).collect(),
-        ..RoutingTable::default()
-    }
+    RoutingTable { cluster: None, routes: routes.iter().map(route).collect(), ..RoutingTable::default() }
 }
 
 fn names(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -47,15 +40,7 @@ fn make(text: &str, kind: ProxyKind, present: Option<&str>, table: &RoutingTable
     let template = Template::parse(text, kind).unwrap();
     let present = present.map(|text| Template::parse(text, kind).unwrap());
     let groups = ServerGroups::by_name(&template, kind, &BTreeMap::new());
-    plan(
-        &template,
-        kind,
-        &groups,
-        present.as_ref(),
-        table,
-        &ReadSpread::default(),
-    )
-    .unwrap()
+    plan(&template, kind, &groups, present.as_ref(), table, &ReadSpread::default()).unwrap()
 }
 
 #[test]
@@ -79,15 +64,9 @@ fn a_pool_for_reads_keeps_its_addresses() {
     let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
     let by_name = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
     let by_name = by_name.without(&["b".to_owned()].into(), &template);
-    let plan = plan(
-        &template,
-        ProxyKind::Nutcracker,
-        &by_name,
-        None,
-        &table(&[("x", "10.9.9.9:1")]),
-        &ReadSpread::default(),
-    )
-    .unwrap();
+    let plan =
+        plan(&template, ProxyKind::Nutcracker, &by_name, None, &table(&[("x", "10.9.9.9:1")]), &ReadSpread::default())
+            .unwrap();
     assert_eq!(plan.text, TEXT.replace("10.0.0.1:1", "10.9.9.9:1"));
 }
 
@@ -98,67 +77,37 @@ fn a_pool_that_reads_gets_a_replica_and_never_the_primary_by_itself() {
         let mut table = table(&[("x", "10.9.9.9:1")]);
         let replicas = replicas.iter().map(|address| address.parse().unwrap());
         table.routes.get_mut("x").unwrap().replicas = replicas.collect();
-        let pools = PoolMapping {
-            reads: [("b".to_owned(), without_replica)].into(),
-            ..PoolMapping::default()
-        };
+        let pools = PoolMapping { reads: [("b".to_owned(), without_replica)].into(), ..PoolMapping::default() };
         let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
         let groups = groups.with_reads(&pools, &template);
         let present = Template::parse(&TEXT.replace("10.0.0.3:1", present), ProxyKind::Nutcracker).unwrap();
-        let plan = plan(
-            &template,
-            ProxyKind::Nutcracker,
-            &groups,
-            Some(&present),
-            &table,
-            &ReadSpread::default(),
-        )
-        .unwrap();
+        let plan =
+            plan(&template, ProxyKind::Nutcracker, &groups, Some(&present), &table, &ReadSpread::default()).unwrap();
         assert!(plan.text.contains("10.9.9.9:1:1 x"), "the other pool has the primary");
         let read = Template::parse(&plan.text, ProxyKind::Nutcracker).unwrap();
         read.servers()[2].address.clone()
     };
     let two = ["10.1.1.1:1", "10.1.1.2:1"];
     assert_eq!(placed(ReadFallback::Unreachable, "10.0.0.3:1", &two), "10.1.1.1:1");
-    assert_eq!(
-        placed(ReadFallback::Unreachable, "10.1.1.2:1", &two),
-        "10.1.1.2:1",
-        "it stays"
-    );
-    assert_eq!(
-        placed(ReadFallback::Unreachable, "10.1.1.2:1", &[]),
-        "255.255.255.255:1"
-    );
-    assert_eq!(
-        placed(ReadFallback::Primary, "10.1.1.2:1", &["10.9.9.9:1"]),
-        "10.9.9.9:1"
-    );
+    assert_eq!(placed(ReadFallback::Unreachable, "10.1.1.2:1", &two), "10.1.1.2:1", "it stays");
+    assert_eq!(placed(ReadFallback::Unreachable, "10.1.1.2:1", &[]), "255.255.255.255:1");
+    assert_eq!(placed(ReadFallback::Primary, "10.1.1.2:1", &["10.9.9.9:1"]), "10.9.9.9:1");
 }
 
 #[test]
 fn reads_spread_over_the_replicas_of_the_own_region() {
     let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
-    let pools = PoolMapping {
-        reads: [("b".to_owned(), ReadFallback::Unreachable)].into(),
-        ..PoolMapping::default()
-    };
+    let pools = PoolMapping { reads: [("b".to_owned(), ReadFallback::Unreachable)].into(), ..PoolMapping::default() };
     let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
     let groups = groups.with_reads(&pools, &template);
     let chosen = |replicas: &[&str]| -> std::collections::BTreeSet<String> {
         let mut table = table(&[("x", "10.9.9.9:1")]);
         table.routes.get_mut("x").unwrap().replicas = replicas.iter().map(|text| text.parse().unwrap()).collect();
-        table
-            .remote
-            .insert("x".to_owned(), ["10.2.1.1:1".parse().unwrap()].into());
+        table.remote.insert("x".to_owned(), ["10.2.1.1:1".parse().unwrap()].into());
         let of_proxy = |proxy: u32| {
-            let spread = ReadSpread {
-                proxy_id: proxy.to_string(),
-                uses_names: true,
-            };
+            let spread = ReadSpread { proxy_id: proxy.to_string(), uses_names: true };
             let plan = plan(&template, ProxyKind::Nutcracker, &groups, None, &table, &spread).unwrap();
-            Template::parse(&plan.text, ProxyKind::Nutcracker).unwrap().servers()[2]
-                .address
-                .clone()
+            Template::parse(&plan.text, ProxyKind::Nutcracker).unwrap().servers()[2].address.clone()
         };
         (0..40).map(of_proxy).collect()
     };
@@ -172,20 +121,10 @@ fn all_servers_of_a_group_get_its_new_address() {
     let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
     let groups = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &names(&[("a/x", "x"), ("b/x", "x")]));
     assert!(groups.shared.is_empty(), "the mapping has the group of each");
-    let plan = plan(
-        &template,
-        ProxyKind::Nutcracker,
-        &groups,
-        None,
-        &table(&[("x", "10.9.9.9:1")]),
-        &ReadSpread::default(),
-    )
-    .unwrap();
-    let moves: Vec<_> = plan
-        .moves
-        .iter()
-        .map(|moved| moved.server.as_deref().unwrap())
-        .collect();
+    let plan =
+        plan(&template, ProxyKind::Nutcracker, &groups, None, &table(&[("x", "10.9.9.9:1")]), &ReadSpread::default())
+            .unwrap();
+    let moves: Vec<_> = plan.moves.iter().map(|moved| moved.server.as_deref().unwrap()).collect();
     assert_eq!(moves, ["a/x", "b/x"]);
     assert_eq!(plan.moves[1].from.as_deref(), Some("10.0.0.3:1"));
     assert_eq!(plan.text.matches("10.9.9.9:1:1 x").count(), 2);
@@ -207,11 +146,7 @@ fn an_address_that_does_not_fit_does_not_block_other_servers() {
     let table = table(&[("s-one", "100.100.100.100:10000"), ("s-two", "100.100.100.100:10001")]);
     let plan = make(text, ProxyKind::Bdrp, None, &table);
     assert_eq!(plan.stuck.len(), 1);
-    assert!(
-        plan.stuck[0].reason.contains("longer than the 31 bytes"),
-        "{:?}",
-        plan.stuck
-    );
+    assert!(plan.stuck[0].reason.contains("longer than the 31 bytes"), "{:?}", plan.stuck);
     let moved = text.replace("10.0.0.2:1:1", "100.100.100.100:10001:1\n     10.1.1.1:1:1");
     assert_eq!(plan.text, moved);
 }

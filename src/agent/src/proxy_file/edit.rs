@@ -43,14 +43,9 @@ pub(super) fn nutcracker(entry: &ServerEntry, server: &ProxyServer, placement: &
     let Some(Range { start, end }) = entry.words.first().map(|word| word.bytes.clone()) else {
         return Vec::new();
     };
-    let address = (server.primary() != Some(placement.primary)).then(|| TextEdit {
-        bytes: start..start + server.address.len(),
-        text: nutcracker_address(placement.primary),
-    });
-    let name = server.name.is_none().then(|| TextEdit {
-        bytes: end..end,
-        text: format!(" {}", server.ring_name()),
-    });
+    let address = (server.primary() != Some(placement.primary))
+        .then(|| TextEdit { bytes: start..start + server.address.len(), text: nutcracker_address(placement.primary) });
+    let name = server.name.is_none().then(|| TextEdit { bytes: end..end, text: format!(" {}", server.ring_name()) });
     address.into_iter().chain(name).collect()
 }
 
@@ -86,10 +81,7 @@ pub(super) fn bdrp(
 
 fn replace(word: &Word, address: Address) -> Result<TextEdit, String> {
     let (_, weight) = split_bdrp_address(&word.text)?;
-    Ok(TextEdit {
-        bytes: word.bytes.clone(),
-        text: bdrp_text(address, weight)?,
-    })
+    Ok(TextEdit { bytes: word.bytes.clone(), text: bdrp_text(address, weight)? })
 }
 
 fn bdrp_text(address: Address, weight: &str) -> Result<String, String> {
@@ -138,10 +130,7 @@ fn replace_replicas(
             added.push_str(&gap);
             added.push_str(&bdrp_text(address, weight)?);
         }
-        edits.push(TextEdit {
-            bytes: last.bytes.end..last.bytes.end,
-            text: added,
-        });
+        edits.push(TextEdit { bytes: last.bytes.end..last.bytes.end, text: added });
     }
     Ok(edits)
 }

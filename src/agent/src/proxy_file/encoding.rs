@@ -28,10 +28,7 @@ pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
         text::read(content).map_err(|fault| TemplateError::new(fault.line, "invalid UTF-8: save the file as UTF-8"))?;
     if content.contains(&0) {
         for (big_endian, marked) in [(false, true), (true, true), (false, false), (true, false)] {
-            let encoding = Encoding::Utf16 {
-                big_endian,
-                has_bom: marked,
-            };
+            let encoding = Encoding::Utf16 { big_endian, has_bom: marked };
             if encoding.encode(&text) == content {
                 return Ok((text, encoding));
             }
@@ -51,11 +48,7 @@ pub fn decode(content: &[u8]) -> Result<(String, Encoding), TemplateError> {
 
 impl Encoding {
     pub fn encode(self, text: &str) -> Vec<u8> {
-        let Self::Utf16 {
-            big_endian,
-            has_bom: marked,
-        } = self
-        else {
+        let Self::Utf16 { big_endian, has_bom: marked } = self else {
             return utf8_bytes(text);
         };
         let to_bytes = if big_endian { u16::to_be_bytes } else { u16::to_le_bytes };

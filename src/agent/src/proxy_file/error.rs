@@ -16,11 +16,7 @@ pub struct TemplateError {
 
 impl TemplateError {
     pub(super) fn new(line: usize, fault: impl Into<String>) -> Self {
-        Self {
-            line: line.max(1),
-            fault: fault.into(),
-            cause: None,
-        }
+        Self { line: line.max(1), fault: fault.into(), cause: None }
     }
 
     /// Builds the error for an edit that changed more than was requested. Such a result is

@@ -56,9 +56,7 @@ fn host_in(line: &str) -> Option<std::ops::Range<usize>> {
 /// Returns the agent-assigned host names in the text.
 pub(super) fn names_in(text: &str) -> Vec<String> {
     let marked = text.lines().filter(|line| line.contains(AT));
-    marked
-        .filter_map(|line| Some(line[host_in(line)?].to_owned()))
-        .collect()
+    marked.filter_map(|line| Some(line[host_in(line)?].to_owned())).collect()
 }
 
 /// Returns the address comment from the text after a server entry; empty if there is none.
@@ -105,16 +103,10 @@ impl Template {
             if !template.supports_host_names(&server.pool) {
                 continue;
             }
-            edits.push(TextEdit {
-                bytes: first.bytes.start..first.bytes.start + host.len(),
-                text: name.clone(),
-            });
+            edits.push(TextEdit { bytes: first.bytes.start..first.bytes.start + host.len(), text: name.clone() });
             let quote = text[last.bytes.end..].starts_with(['\'', '"']);
             let end = last.bytes.end + usize::from(quote);
-            edits.push(TextEdit {
-                bytes: end..end,
-                text: format!("{AT}{host}"),
-            });
+            edits.push(TextEdit { bytes: end..end, text: format!("{AT}{host}") });
         }
         Ok(Cow::Owned(edit::apply(text, edits)))
     }
@@ -140,14 +132,8 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
 ";
 
     fn names() -> ServerNames {
-        let servers = [
-            ("sigma", "s1"),
-            ("sigma", "s2"),
-            ("sigma", "s3"),
-            ("sigma", "s4"),
-            ("sigma", "b-s4"),
-            ("beta", "a"),
-        ];
+        let servers =
+            [("sigma", "s1"), ("sigma", "s2"), ("sigma", "s3"), ("sigma", "s4"), ("sigma", "b-s4"), ("beta", "a")];
         let name =
             |(pool, server): (&str, &str)| ((pool.to_owned(), server.to_owned()), format!("{server}.{pool}{DOMAIN}"));
         servers.into_iter().map(name).collect()
@@ -158,18 +144,12 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
         for text in [TEXT.to_owned(), TEXT.replace('\n', "\r\n")] {
             let template = Template::parse(&text, ProxyKind::Nutcracker).unwrap();
             let written = String::from_utf8(template.to_bytes(&text, &names()).unwrap()).unwrap();
-            assert!(
-                written.contains("   - s1.sigma.cfgserver:6401:1 s1 # cfgserver: at 10.1.0.7"),
-                "{written}"
-            );
+            assert!(written.contains("   - s1.sigma.cfgserver:6401:1 s1 # cfgserver: at 10.1.0.7"), "{written}");
             assert!(
                 written.contains("\"s2.sigma.cfgserver:6402:1 s2\" # cfgserver: at 10.1.0.8 # the hot one"),
                 "{written}"
             );
-            assert!(
-                written.contains("- b-s4.sigma.cfgserver:6404:1 b-s4 # cfgserver: at 10.1.0.9"),
-                "{written}"
-            );
+            assert!(written.contains("- b-s4.sigma.cfgserver:6404:1 b-s4 # cfgserver: at 10.1.0.9"), "{written}");
             assert!(written.contains("[10.0.0.1:6379:1 a]"), "{written}");
             let read = Template::read(written.as_bytes(), ProxyKind::Nutcracker).unwrap();
             assert_eq!(read.text(), text);
@@ -186,15 +166,7 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
         let template = Template::parse(TEXT, ProxyKind::Nutcracker).unwrap();
         let seen = |text: &str| strip_address_comments(&template.with_names(text, &names()).unwrap());
         assert_eq!(seen(TEXT), seen(&TEXT.replace("10.1.0.7", "10.1.0.17")));
-        assert_ne!(
-            seen(TEXT),
-            seen(&TEXT.replace("10.1.0.7:6401", "10.1.0.7:6411")),
-            "another port"
-        );
-        assert_ne!(
-            seen(TEXT),
-            seen(&TEXT.replace("10.0.0.1", "10.0.0.2")),
-            "it has no name"
-        );
+        assert_ne!(seen(TEXT), seen(&TEXT.replace("10.1.0.7:6401", "10.1.0.7:6411")), "another port");
+        assert_ne!(seen(TEXT), seen(&TEXT.replace("10.0.0.1", "10.0.0.2")), "it has no name");
     }
 }

@@ -103,11 +103,7 @@ fn nest(
     edits: &mut Vec<TextEdit>,
 ) -> Result<Vec<String>, String> {
     let unusable = |why: &str| format!("pool '{}' {why}", place.name);
-    if place
-        .settings
-        .get("redis_db")
-        .is_some_and(|setting| setting.text != "0")
-    {
+    if place.settings.get("redis_db").is_some_and(|setting| setting.text != "0") {
         return Err(unusable("has redis_db, so its servers cannot have parts"));
     }
     // All pools of a file have the same indentation.
@@ -137,9 +133,7 @@ fn nest(
         let (name, mark) = (server.ring_name(), named::address_comment(behind));
         lines.push(format!("   - {}:1 {name}{mark}", server.address));
         if server.address.starts_with('/') {
-            return Err(unusable(&format!(
-                "uses a socket as server '{whole}', which cannot have parts"
-            )));
+            return Err(unusable(&format!("uses a socket as server '{whole}', which cannot have parts")));
         } else if server.part_of.is_some() {
             edits.push(TextEdit::remove(editor.lines_of(entry)?.1));
         } else if let Some(word) = entry.words.first() {
@@ -151,9 +145,7 @@ fn nest(
     }
     match has_whole {
         true => Ok(lines.into_iter().map(|line| format!("{indent}{line}")).collect()),
-        false => Err(unusable(&format!(
-            "has parts of the server '{whole}', but not the server itself"
-        ))),
+        false => Err(unusable(&format!("has parts of the server '{whole}', but not the server itself"))),
     }
 }
 
@@ -187,9 +179,7 @@ pub(super) fn flat(text: &str) -> Cow<'_, str> {
         let Some(place) = place.filter(|_| !socket.is_empty()) else {
             continue;
         };
-        let servers = pool
-            .iter()
-            .filter_map(|line| line.strip_prefix("- ")?.split_once(":1 "));
+        let servers = pool.iter().filter_map(|line| line.strip_prefix("- ")?.split_once(":1 "));
         let mut servers: Vec<(&str, &str)> = servers.collect();
         let is_whole = |(_, name): &(&str, &str)| {
             let behind = lines[place].split_once(socket).map_or("", |(_, behind)| behind);
@@ -206,9 +196,8 @@ pub(super) fn flat(text: &str) -> Cow<'_, str> {
             let indent = &line[..line.len() - line.trim_start().len()];
             (indent.to_owned(), if line.ends_with("\r\n") { "\r\n" } else { "\n" })
         };
-        let parts = servers
-            .into_iter()
-            .map(|(address, name)| format!("{indent}- {address}:1 {name}{}{line_end}", mark(whole)));
+        let parts =
+            servers.into_iter().map(|(address, name)| format!("{indent}- {address}:1 {name}{}{line_end}", mark(whole)));
         let parts: Vec<String> = parts.collect();
         lines.splice(place + 1..place + 1, parts);
     }
@@ -246,27 +235,19 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
         for text in [FLAT.to_owned(), FLAT.replace('\n', "\r\n"), FLAT.trim_end().to_owned()] {
             let template = Template::parse(&text, ProxyKind::Nutcracker).unwrap();
             let nested = template.nested().unwrap();
-            assert!(
-                super::super::read_pools(nested.as_bytes()).is_err(),
-                "it was made by an agent"
-            );
+            assert!(super::super::read_pools(nested.as_bytes()).is_err(), "it was made by an agent");
             let pools = super::super::read_pools(nested.replace(POOL, "# ").as_bytes()).unwrap();
             let names: Vec<&str> = pools.iter().map(|pool| pool.name.as_str()).collect();
             assert_eq!(names, ["sigma", "beta", "sigma.c"], "{nested}");
             let servers = |pool: usize| -> Vec<String> {
                 let servers = pools[pool].servers.iter();
-                servers
-                    .map(|server| format!("{} {}", server.ring_name(), server.weight))
-                    .collect()
+                servers.map(|server| format!("{} {}", server.ring_name(), server.weight)).collect()
             };
             assert_eq!(servers(0), ["a 1", "c 2", "d 1"]);
             assert_eq!(servers(2), ["c 1", "b-c 1", "d-c 1"]);
             let options = &pools[2].options;
             assert_eq!(options["listen"], pools[0].servers[1].address);
-            assert_eq!(
-                (options["hash"].as_str(), options["distribution"].as_str()),
-                ("fnv1a_64", "modula")
-            );
+            assert_eq!((options["hash"].as_str(), options["distribution"].as_str()), ("fnv1a_64", "modula"));
             assert_eq!(flat(&nested), text);
             assert_eq!(template.round_trip(text.clone()).unwrap(), text);
             let read = Template::read(nested.as_bytes(), ProxyKind::Nutcracker).unwrap();
@@ -277,11 +258,7 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
     #[test]
     fn a_socket_has_the_mode_of_the_socket_of_its_pool() {
         let text = FLAT.replace("127.0.0.1:22121", "/run/sigma.sock 0660");
-        let nested = Template::parse(&text, ProxyKind::Nutcracker)
-            .unwrap()
-            .nested()
-            .unwrap()
-            .into_owned();
+        let nested = Template::parse(&text, ProxyKind::Nutcracker).unwrap().nested().unwrap().into_owned();
         assert_eq!(nested.matches(".sock 0660\n").count(), 2, "{nested}");
         assert_eq!(flat(&nested), text);
         assert_eq!(sockets_with_mode(&nested).count(), 1);
@@ -304,11 +281,7 @@ beta: {listen: 127.0.0.1:1, servers: [10.0.0.1:6379:1 a]}
             let pools = super::super::read_pools(nested.replace(POOL, "# ").as_bytes()).unwrap();
             assert_eq!(pools.last().unwrap().servers.len(), 3, "{nested}");
             let read = Template::read(nested.as_bytes(), ProxyKind::Nutcracker).unwrap();
-            assert_eq!(
-                read.ring_spec("sigma").unwrap(),
-                template.ring_spec("sigma").unwrap(),
-                "{nested}"
-            );
+            assert_eq!(read.ring_spec("sigma").unwrap(), template.ring_spec("sigma").unwrap(), "{nested}");
             let again = template.round_trip(text).unwrap();
             assert_eq!(again, read.text());
             assert_eq!(template.round_trip(again.clone()).unwrap(), again);

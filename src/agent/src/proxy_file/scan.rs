@@ -69,10 +69,7 @@ pub(super) struct Word {
 pub(super) fn check_size(bytes: usize) -> Result<(), TemplateError> {
     let limit = BYTES_MAX;
     match bytes > limit {
-        true => Err(TemplateError::new(
-            1,
-            format!("the file has {bytes} bytes, the limit is {limit}"),
-        )),
+        true => Err(TemplateError::new(1, format!("the file has {bytes} bytes, the limit is {limit}"))),
         false => Ok(()),
     }
 }
@@ -253,9 +250,7 @@ impl<'text> Reader<'text> {
                 true => "its proxy is Sentinel-aware and needs no agent",
                 false => "the agent does not change it",
             };
-            self.found
-                .empty_pools
-                .push((line, format!("pool '{pool}' has no servers: {remark}")));
+            self.found.empty_pools.push((line, format!("pool '{pool}' has no servers: {remark}")));
         }
         Ok(())
     }
@@ -272,11 +267,7 @@ impl<'text> Reader<'text> {
             match self.next()? {
                 (Event::Scalar(value, style, ..), span) => {
                     let words = self.words(&value, style, &span)?;
-                    self.found.entries.push(ServerEntry {
-                        pool: pool.to_owned(),
-                        line: span.start.line(),
-                        words,
-                    });
+                    self.found.entries.push(ServerEntry { pool: pool.to_owned(), line: span.start.line(), words });
                 }
                 (Event::SequenceEnd, _) => return Ok(in_brackets),
                 _ => return Err(not_a_list(self.line)),
@@ -330,10 +321,7 @@ impl<'text> Reader<'text> {
             if !self.text[at..].starts_with(word) {
                 return Err(not_plain());
             }
-            words.push(Word {
-                text: word.to_owned(),
-                bytes: at..at + word.len(),
-            });
+            words.push(Word { text: word.to_owned(), bytes: at..at + word.len() });
             at += word.len();
         }
         if quote.is_some_and(|quote| !self.text[at..].starts_with(quote)) {

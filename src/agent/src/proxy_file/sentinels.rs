@@ -72,19 +72,14 @@ fn in_lines(text: &str, entries: &[&ServerEntry], kept: &[&ServerEntry], added: 
     if is_kept(last) && !text[..end].ends_with('\n') {
         new.insert_str(0, line_end);
     }
-    edits.push(TextEdit {
-        bytes: end..end,
-        text: new,
-    });
+    edits.push(TextEdit { bytes: end..end, text: new });
     edits
 }
 
 /// Rewrites a list in flow style, with the quotes of its first entry.
 fn in_brackets(text: &str, entries: &[&ServerEntry], kept: &[&ServerEntry], added: Vec<String>) -> Option<TextEdit> {
     let bytes = span(entries.first()?).start..span(entries.last()?).end;
-    let quote = ["\"", "'"]
-        .into_iter()
-        .find(|quote| text[..bytes.start].ends_with(quote));
+    let quote = ["\"", "'"].into_iter().find(|quote| text[..bytes.start].ends_with(quote));
     let separator = format!("{0}, {0}", quote.unwrap_or_default());
     let all = kept.iter().map(|entry| text[span(entry)].to_owned()).chain(added);
     let text = Vec::from_iter(all).join(&separator);
@@ -103,10 +98,7 @@ mod tests {
                 "\n   - b:1 s0\n   - a:1 node1 # near\n  timeout: 4\n",
                 "\n   - a:1 node1 # near\n   - c:1 node2\n  timeout: 4\n",
             ),
-            (
-                "\r\n  - 'a:1 s0'\r\n  - 'b:1 s1'\r\n",
-                "\r\n  - 'a:1 s0'\r\n  - c:1 node1\r\n",
-            ),
+            ("\r\n  - 'a:1 s0'\r\n  - 'b:1 s1'\r\n", "\r\n  - 'a:1 s0'\r\n  - c:1 node1\r\n"),
             ("\n  - a:1 s0", "\n  - a:1 s0\n  - c:1 node1\n"),
             (" [\"a:1 s0\", \"b:1 s1\"]\n", " [\"a:1 s0\", \"c:1 node1\"]\n"),
             ("\n  - c:1 x\n  - a:1 y\n", "\n  - c:1 x\n  - a:1 y\n"),

@@ -55,23 +55,15 @@ fn bdrp(entry: &ServerEntry) -> Result<ProxyServer, String> {
         return Err(not_an_address(""));
     };
     if looks_like_an_address(&name.text) {
-        return Err(format!(
-            "'{}' has no name: BDRP would rewrite its file in a form that it cannot read",
-            name.text
-        ));
+        return Err(format!("'{}' has no name: BDRP would rewrite its file in a form that it cannot read", name.text));
     }
     let Some((primary, replicas)) = addresses.split_first() else {
         return Err(no_address(&name.text));
     };
     let (address, weight) = split_bdrp_address(&primary.text)?;
-    let replicas: Result<Vec<String>, String> = replicas
-        .iter()
-        .map(|word| Ok(split_bdrp_address(&word.text)?.0.to_owned()))
-        .collect();
-    Ok(ProxyServer {
-        replicas: replicas?,
-        ..server(entry, Some(name.text.clone()), address, weight)
-    })
+    let replicas: Result<Vec<String>, String> =
+        replicas.iter().map(|word| Ok(split_bdrp_address(&word.text)?.0.to_owned())).collect();
+    Ok(ProxyServer { replicas: replicas?, ..server(entry, Some(name.text.clone()), address, weight) })
 }
 
 /// Parses the name of a group. All groups have the same weight.
@@ -102,9 +94,7 @@ pub(super) fn split_bdrp_address(text: &str) -> Result<(&str, &str), String> {
         return Err(format!("'{text}': BDRP crashes on IPv6 addresses"));
     }
     if text.len() > BDRP_TEXT_MAX {
-        return Err(format!(
-            "'{text}' is longer than the {BDRP_TEXT_MAX} bytes that BDRP can store"
-        ));
+        return Err(format!("'{text}' is longer than the {BDRP_TEXT_MAX} bytes that BDRP can store"));
     }
     Ok((address, weight))
 }
@@ -114,11 +104,7 @@ fn split(text: &str) -> Result<(&str, &str), String> {
     let (address, weight) = text.rsplit_once(':').ok_or_else(|| not_an_address(text))?;
     let Some((host, port)) = address.rsplit_once(':') else {
         let only_weight_is_missing = !address.is_empty() && is_number(weight);
-        return Err(if only_weight_is_missing {
-            no_weight(text)
-        } else {
-            not_an_address(text)
-        });
+        return Err(if only_weight_is_missing { no_weight(text) } else { not_an_address(text) });
     };
     if host.is_empty() {
         return Err(not_an_address(text));
@@ -132,8 +118,7 @@ fn split(text: &str) -> Result<(&str, &str), String> {
 
 fn check_weight(text: &str, weight: &str) -> Result<(), String> {
     let good = is_number(weight) && weight.parse::<i32>().is_ok_and(|weight| weight > 0);
-    good.then_some(())
-        .ok_or_else(|| format!("'{text}' has a bad weight: expected a positive integer"))
+    good.then_some(()).ok_or_else(|| format!("'{text}' has a bad weight: expected a positive integer"))
 }
 
 fn is_number(text: &str) -> bool {

@@ -86,11 +86,7 @@ impl Template {
         for place in &self.scan.pools {
             let Some(shape) = shapes.get(&place.name) else { continue };
             let editor = PoolEditor::new(self, place);
-            edits.extend(
-                editor
-                    .edits(shape)
-                    .map_err(|fault| TemplateError::new(place.line, fault))?,
-            );
+            edits.extend(editor.edits(shape).map_err(|fault| TemplateError::new(place.line, fault))?);
         }
         let text = self.round_trip(edit::apply(&self.text, edits))?;
         let mut result = Self::parse(&text, self.kind)?;
@@ -111,10 +107,7 @@ impl Template {
     /// Returns a pool's servers with line numbers cleared, for comparison.
     fn lines_of_pool(&self, pool: &str) -> Vec<ProxyServer> {
         let servers = self.servers.iter().filter(|server| server.pool == pool);
-        let without_line = |server: &ProxyServer| ProxyServer {
-            line: 0,
-            ..server.clone()
-        };
+        let without_line = |server: &ProxyServer| ProxyServer { line: 0, ..server.clone() };
         servers.map(without_line).collect()
     }
 }
@@ -185,16 +178,10 @@ impl<'t> PoolEditor<'t> {
             }
         }
         let mut new = Vec::new();
-        for server in shape
-            .in_file()
-            .filter(|server| missing.contains_key(server.name.as_str()))
-        {
+        for server in shape.in_file().filter(|server| missing.contains_key(server.name.as_str())) {
             let line = self.new_server(server)?;
             // Insert a new part of a split server after that server and its existing parts.
-            let whole = server
-                .part_of
-                .as_ref()
-                .filter(|whole| !missing.contains_key(whole.as_str()));
+            let whole = server.part_of.as_ref().filter(|whole| !missing.contains_key(whole.as_str()));
             let is_of = |known: &ProxyServer| {
                 let of = known.part_of.clone().unwrap_or_else(|| known.ring_name());
                 Some(&of) == whole
@@ -223,10 +210,7 @@ impl<'t> PoolEditor<'t> {
     }
 
     fn in_brackets(&self) -> String {
-        format!(
-            "pool '{}' uses brackets: put each of its settings and servers on its own line",
-            self.place.name
-        )
+        format!("pool '{}' uses brackets: put each of its settings and servers on its own line", self.place.name)
     }
 
     /// Adds edits for the ring settings that exist, and returns the lines for those that are
@@ -236,9 +220,8 @@ impl<'t> PoolEditor<'t> {
         let (hash, distribution, tag) = (present("hash"), present("distribution"), present("hash_tag"));
         let same_hash =
             hash.map_or(Some(KeyHash::default()), |setting| KeyHash::from_name(&setting.text)) == Some(rules.hash);
-        let known = distribution.map_or(Some(Distribution::default()), |setting| {
-            Distribution::from_name(&setting.text)
-        });
+        let known =
+            distribution.map_or(Some(Distribution::default()), |setting| Distribution::from_name(&setting.text));
         let wanted_tag = rules.hash_tag.as_ref().map(HashTag::as_str);
         let settings = [
             ("hash", hash, same_hash, Some(rules.hash.name().to_owned())),
@@ -248,12 +231,7 @@ impl<'t> PoolEditor<'t> {
                 known == Some(rules.distribution),
                 Some(rules.distribution.name().to_owned()),
             ),
-            (
-                "hash_tag",
-                tag,
-                tag.map(|setting| setting.text.as_str()) == wanted_tag,
-                wanted_tag.map(quoted),
-            ),
+            ("hash_tag", tag, tag.map(|setting| setting.text.as_str()) == wanted_tag, wanted_tag.map(quoted)),
         ];
         let mut missing = Vec::new();
         for (key, setting, is_same, wanted) in settings {
@@ -300,13 +278,9 @@ impl<'t> PoolEditor<'t> {
             return Err(self.in_brackets());
         };
         let start = self.text[..first.bytes.start].rfind('\n').map_or(0, |end| end + 1);
-        let before = self.text[start..first.bytes.start]
-            .trim_end_matches(['"', '\''])
-            .trim_end();
+        let before = self.text[start..first.bytes.start].trim_end_matches(['"', '\'']).trim_end();
         let indent = before.strip_suffix('-').filter(|indent| indent.trim().is_empty());
-        let indent = indent
-            .filter(|_| !self.place.in_brackets)
-            .ok_or_else(|| self.in_brackets())?;
+        let indent = indent.filter(|_| !self.place.in_brackets).ok_or_else(|| self.in_brackets())?;
         Ok((indent, start..self.end_of_line(last.bytes.end)))
     }
 
@@ -320,11 +294,8 @@ impl<'t> PoolEditor<'t> {
 
     /// Inserts lines at the start of a line, or at the end of a text without a last line end.
     fn insert(&self, at: usize, indent: &str, lines: &[String]) -> TextEdit {
-        let lines: Vec<String> = lines
-            .iter()
-            .flat_map(|lines| lines.lines())
-            .map(|line| format!("{indent}{line}"))
-            .collect();
+        let lines: Vec<String> =
+            lines.iter().flat_map(|lines| lines.lines()).map(|line| format!("{indent}{line}")).collect();
         let joined = lines.join(self.line_end);
         let text = match self.text[..at].ends_with('\n') {
             true => joined + self.line_end,
@@ -359,10 +330,7 @@ impl<'t> PoolEditor<'t> {
                 });
             }
             if server.name.is_none() {
-                edits.push(TextEdit {
-                    bytes: word.bytes.end..word.bytes.end,
-                    text: format!(" {}", wanted.name),
-                });
+                edits.push(TextEdit { bytes: word.bytes.end..word.bytes.end, text: format!(" {}", wanted.name) });
             }
         }
         Ok(edits)

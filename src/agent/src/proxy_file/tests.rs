@@ -57,17 +57,11 @@ fn at(text: &str) -> Address {
 }
 
 fn to(primary: &str) -> ServerAddresses {
-    ServerAddresses {
-        primary: at(primary),
-        replicas: None,
-    }
+    ServerAddresses { primary: at(primary), replicas: None }
 }
 
 fn with(primary: &str, replicas: &[&str]) -> ServerAddresses {
-    ServerAddresses {
-        primary: at(primary),
-        replicas: Some(replicas.iter().map(|text| at(text)).collect()),
-    }
+    ServerAddresses { primary: at(primary), replicas: Some(replicas.iter().map(|text| at(text)).collect()) }
 }
 
 fn index(template: &Template, pool: &str, name: &str) -> usize {
@@ -76,10 +70,8 @@ fn index(template: &Template, pool: &str, name: &str) -> usize {
 }
 
 fn render(template: &Template, placements: &[(&str, &str, ServerAddresses)]) -> String {
-    let placements: BTreeMap<usize, ServerAddresses> = placements
-        .iter()
-        .map(|(pool, name, placement)| (index(template, pool, name), placement.clone()))
-        .collect();
+    let placements: BTreeMap<usize, ServerAddresses> =
+        placements.iter().map(|(pool, name, placement)| (index(template, pool, name), placement.clone())).collect();
     template.render(&placements).unwrap()
 }
 
@@ -87,16 +79,12 @@ fn render(template: &Template, placements: &[(&str, &str, ServerAddresses)]) -> 
 fn own(template: &Template) -> BTreeMap<usize, ServerAddresses> {
     let placement = |server: &ProxyServer| {
         Some(ServerAddresses {
-            primary: server
-                .primary()
-                .filter(|_| server.fixed_reason().is_none() && server.name.is_some())?,
+            primary: server.primary().filter(|_| server.fixed_reason().is_none() && server.name.is_some())?,
             replicas: Some(server.replica_addresses()),
         })
     };
     let servers = template.servers().iter().enumerate();
-    servers
-        .filter_map(|(index, server)| Some((index, placement(server)?)))
-        .collect()
+    servers.filter_map(|(index, server)| Some((index, placement(server)?))).collect()
 }
 
 #[test]
@@ -107,10 +95,7 @@ fn servers_are_found_in_every_yaml_notation() {
         .iter()
         .map(|server| {
             let name = server.name.as_deref().unwrap_or("-");
-            format!(
-                "{} {} {} {} {}",
-                server.pool, name, server.address, server.weight, server.line
-            )
+            format!("{} {} {} {} {}", server.pool, name, server.address, server.weight, server.line)
         })
         .collect();
     assert_eq!(
@@ -204,10 +189,7 @@ fn only_the_address_changes() {
 #[test]
 fn an_equal_address_keeps_its_spelling() {
     let text = "a:\n  servers:\n   - 0:0::1:06379:1 x\n   - ::ffff:10.0.0.1:6379:1 y\n";
-    let moved = render(
-        &nutcracker(text),
-        &[("a", "x", to("[::1]:6379")), ("a", "y", to("10.0.0.1:6379"))],
-    );
+    let moved = render(&nutcracker(text), &[("a", "x", to("[::1]:6379")), ("a", "y", to("10.0.0.1:6379"))]);
     assert_eq!(moved, text);
 }
 
@@ -254,14 +236,8 @@ fn a_socket_keeps_its_address() {
 
 #[test]
 fn a_bdrp_failover_changes_lines_in_place() {
-    let moved = render(
-        &bdrp(BDRP),
-        &[(
-            "sigma",
-            "server1",
-            with("10.0.0.2:6379", &["10.0.0.1:6379", "10.0.0.3:6379"]),
-        )],
-    );
+    let moved =
+        render(&bdrp(BDRP), &[("sigma", "server1", with("10.0.0.2:6379", &["10.0.0.1:6379", "10.0.0.3:6379"]))]);
     let by_hand = BDRP
         .replace("10.0.0.1:6379:1", "#")
         .replace("10.0.0.2:6379:1", "10.0.0.1:6379:1")
@@ -284,10 +260,7 @@ fn new_bdrp_replicas_get_the_indentation_of_the_line_before() {
         let by_hand = BDRP
             .replace("     10.0.0.2:6379:1\n", "")
             .replace("10.0.0.4:6379:3", "10.0.0.4:6379:3 10.0.0.8:6379:3")
-            .replace(
-                "10.0.0.5:6379:2",
-                "10.0.0.5:6379:2\n     10.0.0.6:1:2\n     10.0.0.7:2:2",
-            )
+            .replace("10.0.0.5:6379:2", "10.0.0.5:6379:2\n     10.0.0.6:1:2\n     10.0.0.7:2:2")
             .replace('\n', line_end);
         assert_eq!(moved, by_hand);
     }

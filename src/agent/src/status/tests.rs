@@ -34,10 +34,7 @@ fn good() -> AgentStatus {
             ..TrackerStatus::default()
         },
         groups: [("alpha".to_owned(), group)].into(),
-        delivering: DeliveryStatus {
-            started: true,
-            ..DeliveryStatus::default()
-        },
+        delivering: DeliveryStatus { started: true, ..DeliveryStatus::default() },
     }
 }
 
@@ -70,98 +67,43 @@ fn an_agent_that_follows_and_delivers_is_up_to_date() {
 #[test]
 fn each_fault_is_reported() {
     assert_eq!(good().faults(false, NOW), ["the agent is not running"]);
-    has_fault(
-        |status| status.written = Timestamp(0),
-        "has not updated its status for 16 min 40 s",
-    );
+    has_fault(|status| status.written = Timestamp(0), "has not updated its status for 16 min 40 s");
     has_fault(|status| status.following.node = None, "no usable node");
-    has_fault(
-        |status| status.following.in_contact = false,
-        "node n:1 is not in contact",
-    );
+    has_fault(|status| status.following.in_contact = false, "node n:1 is not in contact");
     has_fault(
         |status| status.following.last_reply = Some(Timestamp(NOW.0 - 1_300)),
         "node n:1 has not replied for 1.3 s",
     );
     has_fault(|status| status.reconfigured = true, "a.toml has changed");
     has_fault(|status| status.groups.clear(), "no group is tracked");
-    let stuck = UntrackedServer {
-        server: "p/s".to_owned(),
-        reason: "why".to_owned(),
-    };
-    has_fault(
-        |status| status.delivering.output.stuck.push(stuck),
-        "p/s keeps its address: why",
-    );
-    has_fault(
-        |status| status.following.complete = false,
-        "not all groups have been looked up yet",
-    );
-    has_fault(
-        |status| status.following.save_fault = Some("full".to_owned()),
-        "cannot be saved: full",
-    );
-    has_fault(
-        |status| _ = status.following.behind.insert("alpha".to_owned()),
-        "an older version of group alpha",
-    );
+    let stuck = UntrackedServer { server: "p/s".to_owned(), reason: "why".to_owned() };
+    has_fault(|status| status.delivering.output.stuck.push(stuck), "p/s keeps its address: why");
+    has_fault(|status| status.following.complete = false, "not all groups have been looked up yet");
+    has_fault(|status| status.following.save_fault = Some("full".to_owned()), "cannot be saved: full");
+    has_fault(|status| _ = status.following.behind.insert("alpha".to_owned()), "an older version of group alpha");
     has_fault(
         |status| _ = status.following.contradicting.insert("alpha".to_owned()),
         "a different address for group alpha",
     );
-    has_fault(
-        |status| status.groups.get_mut("alpha").unwrap().missing = true,
-        "has no group alpha",
-    );
-    has_fault(
-        |status| status.groups.get_mut("alpha").unwrap().primary = None,
-        "group alpha was never found",
-    );
-    has_fault(
-        |status| status.delivering.started = false,
-        "no addresses have been applied yet",
-    );
-    has_fault(
-        |status| status.delivering.refused = Some("why".to_owned()),
-        "not applied: why",
-    );
-    has_fault(
-        |status| status.delivering.output.fault = Some("why".to_owned()),
-        "not applied: why",
-    );
-    has_fault(
-        |status| status.delivering.pending_since = Some(Timestamp(NOW.0 - 200)),
-        "pending for 200 ms",
-    );
-    has_fault(
-        |status| status.delivering.output.child = Some(ChildStatus::default()),
-        "the proxy is not running",
-    );
+    has_fault(|status| status.groups.get_mut("alpha").unwrap().missing = true, "has no group alpha");
+    has_fault(|status| status.groups.get_mut("alpha").unwrap().primary = None, "group alpha was never found");
+    has_fault(|status| status.delivering.started = false, "no addresses have been applied yet");
+    has_fault(|status| status.delivering.refused = Some("why".to_owned()), "not applied: why");
+    has_fault(|status| status.delivering.output.fault = Some("why".to_owned()), "not applied: why");
+    has_fault(|status| status.delivering.pending_since = Some(Timestamp(NOW.0 - 200)), "pending for 200 ms");
+    has_fault(|status| status.delivering.output.child = Some(ChildStatus::default()), "the proxy is not running");
     let hook = |fault: Option<&str>| OutputStatus {
-        hook: Some(HookStatus {
-            pending: true,
-            fault: fault.map(str::to_owned),
-            ..HookStatus::default()
-        }),
+        hook: Some(HookStatus { pending: true, fault: fault.map(str::to_owned), ..HookStatus::default() }),
         ..OutputStatus::default()
     };
-    has_fault(
-        |status| status.delivering.output = hook(Some("why")),
-        "the hook failed: why",
-    );
-    has_fault(
-        |status| status.delivering.output = hook(None),
-        "has not run for the latest change",
-    );
+    has_fault(|status| status.delivering.output = hook(Some("why")), "the hook failed: why");
+    has_fault(|status| status.delivering.output = hook(None), "has not run for the latest change");
 }
 
 #[test]
 fn a_failed_node_is_shown_and_no_fault_while_another_is_followed() {
     let mut status = good();
-    let fault = NodeFault {
-        reason: "refused".to_owned(),
-        at: Timestamp(NOW.0 - 3_600_000 / 4),
-    };
+    let fault = NodeFault { reason: "refused".to_owned(), at: Timestamp(NOW.0 - 3_600_000 / 4) };
     status.following.faults.insert("m:2".to_owned(), fault);
     assert!(status.faults(true, NOW).is_empty());
     assert!(status.to_text(true, NOW).contains("m:2: refused (15 min ago)"));

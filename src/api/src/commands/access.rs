@@ -122,11 +122,7 @@ impl Session {
         if self.listener_mode() == ListenerMode::LegacyProxy {
             // Clients cannot authenticate on the legacy proxy port, so refuse private commands there once users exist.
             let is_secret = spec.is_private && keeps_secrets(&view.state);
-            return if is_secret {
-                Err(Forbidden::Refused(errors::read_only_port(&view.node.listen)))
-            } else {
-                Ok(())
-            };
+            return if is_secret { Err(Forbidden::Refused(errors::read_only_port(&view.node.listen))) } else { Ok(()) };
         }
         if self.listener_mode() == ListenerMode::Outside {
             let changes = matches!((spec.changes)(args), ChangeScope::Node | ChangeScope::Cluster);
@@ -168,11 +164,8 @@ impl Session {
         if !(changes || is_secret) || !self.is_untrusted(&view.state) {
             return Ok(());
         }
-        let refusal = if view.state.header().shared.protect_local {
-            errors::PROTECTED_LOCAL
-        } else {
-            errors::PROTECTED
-        };
+        let refusal =
+            if view.state.header().shared.protect_local { errors::PROTECTED_LOCAL } else { errors::PROTECTED };
         Err(Forbidden::Refused(Reply::error(refusal)))
     }
 
@@ -221,13 +214,7 @@ impl Session {
     /// behalf.
     #[must_use]
     pub fn internal_session(&self, now: Instant) -> Self {
-        let mut deputy = Self::new(
-            self.listener_mode(),
-            self.id,
-            self.peer().to_owned(),
-            String::new(),
-            now,
-        );
+        let mut deputy = Self::new(self.listener_mode(), self.id, self.peer().to_owned(), String::new(), now);
         deputy.access.login = self.access.login.clone();
         deputy.access.is_local = self.access.is_local;
         deputy
@@ -282,10 +269,7 @@ pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<
     }
     let (channels, patterns) = spec.channels(args);
     let subject = AclRequest {
-        command: CommandSpec {
-            name: spec.name,
-            categories: &categories,
-        },
+        command: CommandSpec { name: spec.name, categories: &categories },
         argument: args.get(1).filter(|_| spec.subcommands.is_empty()),
         channels,
         patterns,

@@ -29,9 +29,7 @@ pub(super) fn who_am_i(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Resu
 
 pub(super) fn users(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let users = view.state.users().all();
-    Ok(Effect::Reply(Reply::Array(Reply::bulks(
-        users.keys().map(UserName::as_str),
-    ))))
+    Ok(Effect::Reply(Reply::Array(Reply::bulks(users.keys().map(UserName::as_str)))))
 }
 
 pub(super) fn list(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
@@ -85,9 +83,7 @@ pub(super) fn cat(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effec
 }
 
 fn members(category: &'static str) -> impl Iterator<Item = &'static str> {
-    let rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let belongs = move |row: &&Spec| row.categories().contains(&category);
     rows.filter(belongs).map(|row| row.name)
 }
@@ -112,10 +108,8 @@ pub(super) fn set_user(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
     let name = UserName::new(&args[2]).map_err(|_| Reply::error(errors::INVALID_USER_NAME))?;
     let arguments = merge_selectors(&args[3..]).map_err(|unmatched| errors::unmatched_parenthesis(&unmatched.0))?;
     let rule = |argument: &Vec<u8>| {
-        AclRule::new(argument).map_err(|fault| SetUserError::Rule {
-            rule: String::from_utf8_lossy(argument).into_owned(),
-            fault,
-        })
+        AclRule::new(argument)
+            .map_err(|fault| SetUserError::Rule { rule: String::from_utf8_lossy(argument).into_owned(), fault })
     };
     let rules: Result<Vec<AclRule>, SetUserError> = arguments.iter().map(rule).collect();
     let rules = rules.map_err(errors::refused)?;

@@ -46,15 +46,8 @@ fn plain_text(text: &[u8], bytes_max: usize) -> Option<&str> {
 impl Session {
     /// Returns the author to record for changes requested on this connection.
     pub fn author(&self) -> Author {
-        let client = self
-            .peer_ip()
-            .map_or_else(|| self.peer().to_owned(), |ip| ip.to_string());
+        let client = self.peer_ip().map_or_else(|| self.peer().to_owned(), |ip| ip.to_string());
         let (operator, reason) = self.access.operator();
-        Author {
-            operator,
-            user: self.user_name().into(),
-            client: client.into(),
-            reason,
-        }
+        Author { operator, user: self.user_name().into(), client: client.into(), reason }
     }
 }

@@ -106,10 +106,7 @@ mod tests {
 
     #[test]
     fn a_change_waits_as_long_on_a_starting_node_as_on_a_running_one() {
-        let node = NodeStatus {
-            write_ms: 15_000,
-            ..NodeStatus::default()
-        };
+        let node = NodeStatus { write_ms: 15_000, ..NodeStatus::default() };
         assert_eq!(WaitCondition::Users.deadline(Instant(7), &node), Instant(15_007));
         assert_eq!(WaitCondition::CaughtUp.deadline(Instant(7), &node), Instant(1_007));
     }

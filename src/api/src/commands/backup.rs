@@ -13,10 +13,8 @@ pub(super) fn backup(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Res
     if session.is_untrusted(&view.state) {
         return Err(Reply::error(errors::BACKUP_NEEDS_USER));
     }
-    Ok(Effect::Deferred(Box::new(|view: &View<'_>| {
-        match Backup::write(&view.state, view.times.wall) {
-            Some(file) => Reply::bulk(file),
-            None => Reply::error(errors::NO_CLUSTER),
-        }
+    Ok(Effect::Deferred(Box::new(|view: &View<'_>| match Backup::write(&view.state, view.times.wall) {
+        Some(file) => Reply::bulk(file),
+        None => Reply::error(errors::NO_CLUSTER),
     })))
 }

@@ -43,17 +43,10 @@ fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
 
 /// Cancels rebalancing. Primaries that have not moved yet stay where they are.
 fn cancel(view: &View<'_>) -> Effect {
-    let groups: BTreeMap<_, _> = view
-        .state
-        .placement_goals()
-        .map(|(group, _)| (group.id, None))
-        .collect();
+    let groups: BTreeMap<_, _> = view.state.placement_goals().map(|(group, _)| (group.id, None)).collect();
     let shards = view.state.redis_clusters().map(|cluster| {
         let spread = cluster.work.wishes.iter().filter(|(_, wish)| wish.spreads);
-        (
-            cluster.name.clone(),
-            spread.map(|(shard, _)| (*shard, None)).collect::<BTreeMap<_, _>>(),
-        )
+        (cluster.name.clone(), spread.map(|(shard, _)| (*shard, None)).collect::<BTreeMap<_, _>>())
     });
     let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect();
     if groups.is_empty() && shards.is_empty() {

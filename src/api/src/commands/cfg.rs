@@ -14,14 +14,8 @@ use crate::view::View;
 
 pub(super) fn node(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let request = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
-        (b"add", [id, address]) => AdminRequest::AddNode {
-            id: parse_id(id)?,
-            address: parse_address(address)?,
-        },
-        (b"move", [id, address]) => AdminRequest::MoveNode {
-            id: parse_id(id)?,
-            address: parse_address(address)?,
-        },
+        (b"add", [id, address]) => AdminRequest::AddNode { id: parse_id(id)?, address: parse_address(address)? },
+        (b"move", [id, address]) => AdminRequest::MoveNode { id: parse_id(id)?, address: parse_address(address)? },
         (b"remove", [id]) => AdminRequest::RemoveNode { id: parse_id(id)? },
         _ => return Err(errors::subcommand_syntax("CFG", &args[2])),
     };
@@ -58,11 +52,7 @@ fn parse_id(id: &[u8]) -> Result<NodeId, Reply> {
 pub(super) fn nodes(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let nodes = view.state.nodes();
     if nodes.is_empty() {
-        let me = Node {
-            address: view.node.listen.clone(),
-            my_id: view.node.my_id.clone(),
-            ..Node::default()
-        };
+        let me = Node { address: view.node.listen.clone(), my_id: view.node.my_id.clone(), ..Node::default() };
         return Ok(Effect::Reply(Reply::Array(vec![node_entry(view, view.node.id, &me)])));
     }
     let entries = nodes.iter().map(|(id, node)| node_entry(view, *id, node));

@@ -26,11 +26,7 @@ const HOSTS_MAX: usize = 1_000;
 pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     let words: [&[u8]; 3] = [b"pause", b"resume", b"cancel"];
     let is_switch = |word: &Bytes| words.iter().any(|known| word.eq_ignore_ascii_case(known));
-    if args.get(2).is_some_and(is_switch) {
-        ChangeScope::Cluster
-    } else {
-        ChangeScope::Nothing
-    }
+    if args.get(2).is_some_and(is_switch) { ChangeScope::Cluster } else { ChangeScope::Nothing }
 }
 
 /// `[[JSON] [<group>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]`
@@ -84,12 +80,8 @@ fn of_redis_cluster(
         let name = cluster.name.clone();
         require_trusted_client(session, view).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
     };
-    let only = || {
-        Some((
-            cluster.name.to_string(),
-            cluster.nodes.values().map(|node| node.address.ip.to_string()).collect(),
-        ))
-    };
+    let only =
+        || Some((cluster.name.to_string(), cluster.nodes.values().map(|node| node.address.ip.to_string()).collect()));
     Some(match words {
         [b"pause" | b"resume" | b"json"] => return None,
         [b"resume", _] => change(RedisClusterChange::Resume),
@@ -103,26 +95,20 @@ fn of_redis_cluster(
 /// Maps a group that is still being split off to its source group; other names are returned
 /// unchanged. Listings show both names.
 fn whole_group<'a>(view: &'a View<'_>, name: &'a [u8]) -> &'a [u8] {
-    let before = std::str::from_utf8(name)
-        .ok()
-        .and_then(|name| view.state.group_before_split(name));
+    let before = std::str::from_utf8(name).ok().and_then(|name| view.state.group_before_split(name));
     before.map_or(name, |group| group.name.as_str().as_bytes())
 }
 
 /// Cancels a group's planned work. Rejected once a split has separated the halves, because `OK`
 /// would imply that they are one group again.
 fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Reply> {
-    let host = std::str::from_utf8(name)
-        .ok()
-        .and_then(|name| name.parse::<IpAddr>().ok());
+    let host = std::str::from_utf8(name).ok().and_then(|name| name.parse::<IpAddr>().ok());
     if host.is_some_and(|host| view.state.drain(host.to_canonical()).is_some()) {
         return Err(errors::use_undrain(name));
     }
     let whole = whole_group(view, name);
-    let parts = view
-        .state
-        .splits()
-        .filter(|(_, _, split)| split.is_pending() && split.from.as_str().as_bytes() == whole);
+    let parts =
+        view.state.splits().filter(|(_, _, split)| split.is_pending() && split.from.as_str().as_bytes() == whole);
     if whole != name && parts.count() > 1 {
         return Err(errors::cannot_cancel_one_part(name, whole));
     }
@@ -188,9 +174,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
     let recorded = PlannedStatus::recorded(&view.state, wall);
     let (name, hosts) = of.unzip();
     let only = move |mut status: PlannedStatus| {
-        status
-            .drains
-            .retain(|row| hosts.as_ref().is_none_or(|hosts| hosts.contains(&row.host)));
+        status.drains.retain(|row| hosts.as_ref().is_none_or(|hosts| hosts.contains(&row.host)));
         let is_meant = |subject: &str| name.as_ref().is_none_or(|name| subject == name);
         status.groups.retain(|row| is_meant(&row.group));
         status.redis_clusters.retain(|row| is_meant(&row.name));
@@ -200,10 +184,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
         show(&status, wall)
     };
     // Only the leader knows whether all nodes of a Redis Cluster have forgotten a replaced node.
-    let has_retired = view
-        .state
-        .redis_clusters()
-        .any(|cluster| !cluster.work.retired.is_empty());
+    let has_retired = view.state.redis_clusters().any(|cluster| !cluster.work.retired.is_empty());
     if view.node.leader.is_none() || recorded.is_done() && !has_retired {
         return Effect::Reply(only(recorded));
     }

@@ -54,11 +54,7 @@ pub(super) fn id(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Eff
 
 pub(super) fn get_name(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let name = &session.name;
-    Ok(Effect::Reply(if name.is_empty() {
-        Reply::Null
-    } else {
-        Reply::bulk(name)
-    }))
+    Ok(Effect::Reply(if name.is_empty() { Reply::Null } else { Reply::bulk(name) }))
 }
 
 pub(super) fn set_name(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -167,11 +163,7 @@ pub(super) fn unpause(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effe
 pub(super) fn unblock(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(match args {
         [_, subcommand, _, _, _, ..] => errors::subcommand_syntax("CLIENT", subcommand),
-        [_, _, _, reason]
-            if ![&b"timeout"[..], b"error"]
-                .iter()
-                .any(|known| reason.eq_ignore_ascii_case(known)) =>
-        {
+        [_, _, _, reason] if ![&b"timeout"[..], b"error"].iter().any(|known| reason.eq_ignore_ascii_case(known)) => {
             Reply::error(errors::UNBLOCK_REASON)
         }
         [_, _, id, ..] if parse_integer(id).is_none() => Reply::error(errors::NOT_AN_INTEGER),

@@ -20,9 +20,7 @@ pub(super) fn info(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     if args.len() == 2 {
         return all(session, view, args);
     }
-    let shapes = args[2..]
-        .iter()
-        .map(|name| spec::by_full_name(name).map_or(Reply::Null, shape));
+    let shapes = args[2..].iter().map(|name| spec::by_full_name(name).map_or(Reply::Null, shape));
     Ok(Effect::Reply(Reply::Array(shapes.collect())))
 }
 
@@ -36,9 +34,7 @@ pub(super) fn docs(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effe
 }
 
 pub(super) fn list(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    let rows = table()
-        .iter()
-        .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let rows = table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let wanted: Box<dyn Fn(&Spec) -> bool> = match &args[2..] {
         [] => Box::new(|_| true),
         [filter, kind, value] if filter.eq_ignore_ascii_case(b"filterby") => {

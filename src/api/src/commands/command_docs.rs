@@ -249,33 +249,19 @@ mod tests {
         assert_eq!(parts("<a> [<a> ...]"), [repeated()]);
         assert_eq!(parts("[<a> ...]"), [UsagePart::Optional(Box::new(repeated()))]);
         let pair = || UsagePart::Block(vec![argument("a"), argument("b")]);
-        assert_eq!(
-            parts("<x> <a> <b> [<a> <b> ...]"),
-            [argument("x"), UsagePart::Multiple(Box::new(pair()))]
-        );
+        assert_eq!(parts("<x> <a> <b> [<a> <b> ...]"), [argument("x"), UsagePart::Multiple(Box::new(pair()))]);
         let word = || UsagePart::Word("GET".to_owned());
         assert_eq!(parts("GET <a> [<a> ...]"), [word(), repeated()]);
         let pairs = || UsagePart::Multiple(Box::new(pair()));
         assert_eq!(parts("GET <a> <b> [<a> <b> ...]"), [word(), pairs()]);
-        assert_eq!(
-            parts("[<a> <b> [<a> <b> ...]]"),
-            [UsagePart::Optional(Box::new(pairs()))]
-        );
-        let behind = |word: &str| UsagePart::Behind {
-            word: word.to_owned(),
-            part: Box::new(argument("a")),
-        };
-        assert_eq!(
-            parts("(ID <a>|TYPE <a>)"),
-            [UsagePart::OneOf(vec![behind("ID"), behind("TYPE")])]
-        );
+        assert_eq!(parts("[<a> <b> [<a> <b> ...]]"), [UsagePart::Optional(Box::new(pairs()))]);
+        let behind = |word: &str| UsagePart::Behind { word: word.to_owned(), part: Box::new(argument("a")) };
+        assert_eq!(parts("(ID <a>|TYPE <a>)"), [UsagePart::OneOf(vec![behind("ID"), behind("TYPE")])]);
     }
 
     #[test]
     fn every_usage_of_the_table_is_understood_to_its_end() {
-        let rows = crate::commands::table()
-            .iter()
-            .flat_map(|row| std::iter::once(row).chain(row.subcommands));
+        let rows = crate::commands::table().iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
         for row in rows.filter(|row| !row.usage.is_empty()) {
             let mut rest = row.usage.chars().peekable();
             let parts = alternatives(&mut rest);

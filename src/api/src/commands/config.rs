@@ -45,10 +45,8 @@ const PARAMETERS: [(&str, Parameter); 7] = [
 ];
 
 /// Sentinel has no such parameters, so only their exact names select them.
-const EXTENSIONS: [(&str, Parameter); 2] = [
-    ("protect-local", Parameter::ProtectLocal),
-    ("outside-address", Parameter::OutsideAddress),
-];
+const EXTENSIONS: [(&str, Parameter); 2] =
+    [("protect-local", Parameter::ProtectLocal), ("outside-address", Parameter::OutsideAddress)];
 
 impl Parameter {
     fn parse(name: &[u8]) -> Option<Self> {
@@ -121,11 +119,8 @@ fn set(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect,
     if settings.contains(&SharedSetting::ProtectLocal(false)) && !session.may_change_users(view) {
         return Err(Reply::error(errors::UNPROTECT_DENIED));
     }
-    let then = if settings.is_empty() {
-        Effect::Reply(Reply::OK)
-    } else {
-        write(Write::Command(Command::Share { settings }))
-    };
+    let then =
+        if settings.is_empty() { Effect::Reply(Reply::OK) } else { write(Write::Command(Command::Share { settings })) };
     Ok(match log {
         Some(word) => Effect::then(LocalAction::Configure(vec![RuntimeSetting::Log(word)]), then),
         None => then,

@@ -21,9 +21,7 @@ pub(super) fn ping(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Resul
         let text = Reply::Bulk(argument.unwrap_or_default());
         return Ok(Effect::Reply(Reply::Array(vec![Reply::bulk("pong"), text])));
     }
-    Ok(Effect::Reply(
-        argument.map_or(Reply::Simple("PONG".into()), Reply::Bulk),
-    ))
+    Ok(Effect::Reply(argument.map_or(Reply::Simple("PONG".into()), Reply::Bulk)))
 }
 
 pub(super) fn echo(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -152,10 +150,7 @@ fn log_in(
     });
     // Check the password for an unknown user too, so that timing does not reveal which users exist.
     let unknown = User::default();
-    let accepted = user
-        .as_ref()
-        .map_or(&unknown, |(_, user)| user.as_ref())
-        .accepts_password(password);
+    let accepted = user.as_ref().map_or(&unknown, |(_, user)| user.as_ref()).accepts_password(password);
     let wrong = || Reply::error(errors::WRONG_PASSWORD);
     match user.filter(|_| accepted) {
         Some(_) if session.login().is_none() => Ok(()),
@@ -164,13 +159,7 @@ fn log_in(
             Ok(())
         }
         None if session.login().is_none() => Err(Box::new(Effect::Reply(wrong()))),
-        None => Err(Box::new(session.denied(
-            view,
-            DenialReason::Login,
-            command,
-            name,
-            wrong(),
-        ))),
+        None => Err(Box::new(session.denied(view, DenialReason::Login, command, name, wrong()))),
     }
 }
 

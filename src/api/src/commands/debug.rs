@@ -34,19 +34,12 @@ pub(super) fn debug(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     if runtime_settings.is_empty() {
         return Ok(Effect::Reply(reply));
     }
-    Ok(Effect::then(
-        LocalAction::Configure(runtime_settings),
-        Effect::Reply(reply),
-    ))
+    Ok(Effect::then(LocalAction::Configure(runtime_settings), Effect::Reply(reply)))
 }
 
 /// Classifies SENTINEL DEBUG: read-only without arguments.
 pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
-    if args.len() > 2 {
-        ChangeScope::Node
-    } else {
-        ChangeScope::Nothing
-    }
+    if args.len() > 2 { ChangeScope::Node } else { ChangeScope::Nothing }
 }
 
 fn parse_pair(pair: &[Bytes]) -> Result<RuntimeSetting, Reply> {
@@ -57,8 +50,7 @@ fn parse_pair(pair: &[Bytes]) -> Result<RuntimeSetting, Reply> {
             if period == DebugPeriod::DownAfter && ms.is_some_and(|ms| ms < GroupConfig::DOWN_AFTER_MS_MIN) {
                 return Err(errors::too_few_ms(value, "DEBUG", name));
             }
-            ms.map(|ms| RuntimeSetting::Period(period, ms))
-                .ok_or_else(|| errors::wrong_value(value, "DEBUG", name))
+            ms.map(|ms| RuntimeSetting::Period(period, ms)).ok_or_else(|| errors::wrong_value(value, "DEBUG", name))
         }
         _ => Err(errors::unknown_option("DEBUG", name)),
     }
@@ -88,8 +80,5 @@ pub(super) fn simulate_failure(_: &mut Session, _: &View<'_>, args: &[Bytes]) ->
             }
         }
     }
-    Ok(Effect::then(
-        LocalAction::Configure(vec![RuntimeSetting::Simulate(simulated)]),
-        Effect::Reply(reply),
-    ))
+    Ok(Effect::then(LocalAction::Configure(vec![RuntimeSetting::Simulate(simulated)]), Effect::Reply(reply)))
 }

@@ -48,11 +48,7 @@ pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Ef
         }
         Err(AdmissionError::Loading | AdmissionError::UsersUnknown(_)) => Effect::Reply(Reply::error(errors::LOADING)),
     };
-    if answered || session.replies_enabled() {
-        effect
-    } else {
-        effect.without_reply()
-    }
+    if answered || session.replies_enabled() { effect } else { effect.without_reply() }
 }
 
 /// Returns the error reply if the connection's user may not send this request.
@@ -118,9 +114,7 @@ pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> R
         }));
     }
     let spec = spec::find(args, session.last_row()).map_err(AdmissionError::Error)?;
-    session
-        .permit(view, spec, args)
-        .map_err(|forbidden| AdmissionError::Forbidden(spec, forbidden))?;
+    session.permit(view, spec, args).map_err(|forbidden| AdmissionError::Forbidden(spec, forbidden))?;
     if session.protocol() == Protocol::Resp2 && session.subscribed() && !spec.while_subscribed {
         return Err(AdmissionError::Error(errors::only_while_subscribed(spec.name)));
     }

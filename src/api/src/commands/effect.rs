@@ -68,10 +68,9 @@ impl Effect {
             Self::Drop => Self::Drop,
             Self::Random(_) | Self::Deferred(_) | Self::Document { .. } => Self::Reply(Reply::NOTHING),
             Self::Local { act, then } => Self::then(act, then.without_reply()),
-            Self::Write { write, render } => Self::Write {
-                write,
-                render: Box::new(move |result| unanswered(render(result))),
-            },
+            Self::Write { write, render } => {
+                Self::Write { write, render: Box::new(move |result| unanswered(render(result))) }
+            }
         }
     }
 }

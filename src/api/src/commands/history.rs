@@ -161,11 +161,5 @@ fn names(state: &State) -> BTreeSet<String> {
     let nodes = state.nodes().keys().map(|id| format!("node-{id}"));
     let others = [ObjectKind::DEFAULTS, ObjectKind::CLUSTER].map(str::to_owned);
     let clusters = state.redis_clusters().map(|cluster| cluster.name.to_string());
-    groups
-        .chain(clusters)
-        .chain(pools)
-        .chain(users)
-        .chain(nodes)
-        .chain(others)
-        .collect()
+    groups.chain(clusters).chain(pools).chain(users).chain(nodes).chain(others).collect()
 }

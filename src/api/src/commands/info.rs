@@ -114,10 +114,7 @@ fn clients(text: &mut InfoText, _: &Session, view: &View<'_>) {
     text.line("connected_clients", view.clients.count());
     text.line("cluster_connections", 0);
     text.line("maxclients", view.clients.max());
-    zeros(
-        text,
-        &["client_recent_max_input_buffer", "client_recent_max_output_buffer"],
-    );
+    zeros(text, &["client_recent_max_input_buffer", "client_recent_max_output_buffer"]);
     // A node has no blocking commands, and no keys to track or watch.
     zeros(text, &["blocked_clients", "tracking_clients"]);
     text.line("pubsub_clients", view.clients.subscribers());
@@ -224,10 +221,7 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
     let section = SentinelSection {
         groups: &view.knowledge.lists().lines(kind, view, Box::new(make)),
         layout,
-        scripts: (
-            view.scripts.iter().filter(|script| script.state.is_running()).count(),
-            view.scripts.len(),
-        ),
+        scripts: (view.scripts.iter().filter(|script| script.state.is_running()).count(), view.scripts.len()),
         simulated: view.runtime_settings.simulated.flags(),
         stalled_ms: view.node.stalled_since.map(|since| view.now.since(since)),
     };
@@ -251,10 +245,7 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
     text.line("raft_nodes", view.other_nodes().count() + 1);
     text.line("raft_electorate", view.electorate_size());
     text.line("scripts_denied", u8::from(node.denies_scripts));
-    text.line(
-        "cluster_id",
-        view.state.header().cluster.as_ref().map_or("", |cluster| &cluster.0),
-    );
+    text.line("cluster_id", view.state.header().cluster.as_ref().map_or("", |cluster| &cluster.0));
     text.line("revision", view.state.revision());
     let own = view.state.nodes().get(&node.id);
     text.line("raft_address", own.map_or("", |own| &own.address));
@@ -270,10 +261,7 @@ fn raft(text: &mut InfoText, _: &Session, view: &View<'_>) {
         let contact_ms = age(status.and_then(|status| status.contact_ms));
         let matched = age(status.and_then(|status| status.matched));
         let down = u8::from(view.peer_is_down(*id));
-        let line = format!(
-            "id={id},address={},contact_ms={contact_ms},matched={matched},down={down}",
-            peer.address
-        );
+        let line = format!("id={id},address={},contact_ms={contact_ms},matched={matched},down={down}", peer.address);
         text.line(format_args!("raft_peer{id}"), line);
     }
 }

@@ -35,9 +35,7 @@ pub(super) fn get(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
     } else {
         return Err(Reply::error(errors::NO_SUCH_SCOPE));
     };
-    let chosen = values
-        .into_iter()
-        .filter(|(name, ..)| glob_matches(pattern, name.as_bytes()));
+    let chosen = values.into_iter().filter(|(name, ..)| glob_matches(pattern, name.as_bytes()));
     let entry = |(name, value, source): (String, String, SettingSource)| {
         Reply::map_of_texts([("name", name), ("value", value), ("from", source.to_string())])
     };
@@ -49,44 +47,26 @@ fn defaults(state: &State) -> Vec<(String, String, SettingSource)> {
     let none = SettingOverrides::default();
     let in_file = state.defaults().unwrap_or(&none);
     let of_file = passed_on(in_file, &SettingSource::Defaults);
-    let initial = state
-        .header()
-        .initial_defaults
-        .below(&GroupOverrides::inherit_all(), &[&in_file.settings]);
+    let initial = state.header().initial_defaults.below(&GroupOverrides::inherit_all(), &[&in_file.settings]);
     let mut own = passed_on(&initial, &SettingSource::InitialDefaults);
     own.retain(|(name, ..)| !of_file.iter().any(|(replaced, ..)| replaced == name));
     own.extend(of_file);
     // Omit the built-in quorum: a group with no configured quorum to inherit keeps its own.
-    let built_in = TABLE
-        .iter()
-        .filter(|row| row.name != settings::QUORUM.name && !own.iter().any(|(name, ..)| name == row.name));
-    let built_in = built_in.map(|row| {
-        (
-            row.name.to_owned(),
-            row.default_value().to_string(),
-            SettingSource::BuiltIn,
-        )
-    });
+    let built_in =
+        TABLE.iter().filter(|row| row.name != settings::QUORUM.name && !own.iter().any(|(name, ..)| name == row.name));
+    let built_in = built_in.map(|row| (row.name.to_owned(), row.default_value().to_string(), SettingSource::BuiltIn));
     built_in.chain(own.clone()).collect()
 }
 
 fn passed_on(own: &SettingOverrides, source: &SettingSource) -> Vec<(String, String, SettingSource)> {
     let config = settings::inherited(&GroupConfig::default(), std::iter::once(own.settings.as_slice()));
     let is_set = |row: &&&'static settings::SettingSpec| {
-        own.settings
-            .iter()
-            .any(|setting| settings::belongs_to_row(row, setting))
+        own.settings.iter().any(|setting| settings::belongs_to_row(row, setting))
     };
     let of_groups = TABLE.iter().filter(is_set);
     let of_groups = of_groups.map(|row| (row.name.to_owned(), (row.value)(&config, Timestamp(0)).to_string()));
-    let redis = own
-        .redis
-        .iter()
-        .map(|(name, value)| (format!("{REDIS}{name}"), value.clone()));
-    of_groups
-        .chain(redis)
-        .map(|(name, value)| (name, value, source.clone()))
-        .collect()
+    let redis = own.redis.iter().map(|(name, value)| (format!("{REDIS}{name}"), value.clone()));
+    of_groups.chain(redis).map(|(name, value)| (name, value, source.clone())).collect()
 }
 
 /// `CFG INHERIT <group> <option> [<option> ...]`

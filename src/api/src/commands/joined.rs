@@ -17,11 +17,7 @@ const CHECK_MS_MAX: u64 = 3_600_000;
 
 /// Classifies CFG JOINED: read-only unless an action follows the name.
 pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
-    if args.len() > 3 {
-        ChangeScope::Cluster
-    } else {
-        ChangeScope::Nothing
-    }
+    if args.len() > 3 { ChangeScope::Cluster } else { ChangeScope::Nothing }
 }
 
 /// `[<name> [COMPARE|BIG|FLUSH|FILL <pool>|CHECK [<time>]]]`
@@ -36,10 +32,7 @@ pub(super) fn joined(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
         (Some(b"fill"), [filled]) => JoinedAction::Fill(pool(filled)?),
         (Some(b"check"), []) => JoinedAction::Check(CHECK_MS),
         (Some(b"check"), [time]) => {
-            let ms = std::str::from_utf8(time)
-                .ok()
-                .and_then(parse_duration)
-                .filter(|ms| *ms <= CHECK_MS_MAX);
+            let ms = std::str::from_utf8(time).ok().and_then(parse_duration).filter(|ms| *ms <= CHECK_MS_MAX);
             JoinedAction::Check(ms.ok_or_else(|| errors::refused("a check takes a time such as 60s, and at most 1h"))?)
         }
         _ => return Err(errors::subcommand_syntax("CFG", b"JOINED")),
@@ -48,8 +41,5 @@ pub(super) fn joined(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
         require_trusted_client(session, view)?;
     }
     let name = args.get(2).map(pool).transpose()?;
-    Ok(request_planned_work(
-        session,
-        PlannedRequest::Joined(JoinedRequest { name, action }),
-    ))
+    Ok(request_planned_work(session, PlannedRequest::Joined(JoinedRequest { name, action })))
 }

@@ -33,9 +33,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
                 return Err(Reply::error(errors::LOADING));
             }
             let digest = digest.clone();
-            Ok(Effect::Deferred(Box::new(move |view: &View<'_>| {
-                groups(view, keeper, &digest)
-            })))
+            Ok(Effect::Deferred(Box::new(move |view: &View<'_>| groups(view, keeper, &digest))))
         }
         [verb, report] if verb.eq_ignore_ascii_case(b"report") => {
             let report = serde_json::from_slice::<KeeperReport>(report);

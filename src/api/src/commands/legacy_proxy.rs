@@ -32,21 +32,14 @@ impl Session {
         if !self.subscribes_as_legacy_proxy() {
             return None;
         }
-        let (kind, names, pools) = (
-            self.sent_addresses.legacy_proxy_kind()?,
-            self.sent_addresses.name_count(),
-            state.pools_by_group(),
-        );
+        let (kind, names, pools) =
+            (self.sent_addresses.legacy_proxy_kind()?, self.sent_addresses.name_count(), state.pools_by_group());
         let is_same =
             |noted: &LegacyReportInputs| (noted.kind, noted.names) == (kind, names) && noted.pools.ptr_eq(pools);
         if self.legacy_proxy.0.as_ref().is_some_and(is_same) {
             return None;
         }
-        self.legacy_proxy.0 = Some(LegacyReportInputs {
-            kind,
-            names,
-            pools: pools.clone(),
-        });
+        self.legacy_proxy.0 = Some(LegacyReportInputs { kind, names, pools: pools.clone() });
         let groups = self.sent_addresses.looked_up_groups();
         let used: BTreeSet<&PoolName> = groups.flat_map(|group| state.pools_of(group)).collect();
         Some(ProxyReport {

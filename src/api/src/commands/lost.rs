@@ -125,17 +125,11 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
         }
     }
     // Add each group's own record of lost writes: the history may have dropped that switch already.
-    for group in state
-        .groups()
-        .filter(|group| only.is_none_or(|only| only.id == group.id))
-    {
+    for group in state.groups().filter(|group| only.is_none_or(|only| only.id == group.id)) {
         if let Some(lost) = &group.lost
             && state.reports_loss(&group.name, lost)
         {
-            let switch = group
-                .switches
-                .iter()
-                .find(|switch| Some(switch.revision) == lost.switch);
+            let switch = group.switches.iter().find(|switch| Some(switch.revision) == lost.switch);
             let (name, to) = (group.name.as_str(), switch.map(|switch| switch.to));
             let report = LostReport::new(state, name, to, lost);
             found.entry((lost.at, name)).or_insert(report);

@@ -56,10 +56,8 @@ pub(super) fn pool(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
     let home = Some(pool.config.home.as_str()).filter(|home| !home.is_empty());
     fields.extend(home.map(|home| ("home", Reply::bulk(home))));
     let server = |server: &TopologyServer| {
-        let mut fields = vec![
-            ("name", Reply::bulk(server.name.as_str())),
-            ("weight", Reply::bulk(server.weight.to_string())),
-        ];
+        let mut fields =
+            vec![("name", Reply::bulk(server.name.as_str())), ("weight", Reply::bulk(server.weight.to_string()))];
         if let Some(whole) = &server.part_of {
             fields[1] = ("part-of", Reply::bulk(whole.as_str()));
         }
@@ -90,18 +88,10 @@ pub(super) fn locate(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result
     let topology = view.state.topology(&pool);
     let mut places = Vec::with_capacity(args.len());
     for key in &args[3..] {
-        let Some(server) = pool
-            .config
-            .ring()
-            .server_of(key)
-            .and_then(|place| topology.servers.get(place))
-        else {
+        let Some(server) = pool.config.ring().server_of(key).and_then(|place| topology.servers.get(place)) else {
             return Err(Reply::error(errors::KEYS_ANYWHERE));
         };
-        let mut fields = vec![
-            ("key", Reply::Bulk(key.clone())),
-            ("server", Reply::bulk(server.name.as_str())),
-        ];
+        let mut fields = vec![("key", Reply::Bulk(key.clone())), ("server", Reply::bulk(server.name.as_str()))];
         fields.extend(place(server));
         places.push(Reply::map(fields));
     }

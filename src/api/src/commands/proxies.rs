@@ -38,9 +38,7 @@ pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
 /// one. Server names in a proxy's file need not match the group names.
 fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
     let group = |text: &Bytes| {
-        let address = std::str::from_utf8(text)
-            .ok()
-            .and_then(|text| text.parse::<Address>().ok());
+        let address = std::str::from_utf8(text).ok().and_then(|text| text.parse::<Address>().ok());
         let address = address.ok_or_else(|| errors::subcommand_syntax("CFG", b"PROXY"))?;
         let group = view.state.group_at(address);
         Ok(group.map_or(Reply::Null, |group| Reply::bulk(group.name.as_str())))
@@ -207,10 +205,7 @@ fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, DurationMs), Reply> {
         }
         Ok((name, version.ok_or(Reply::error(errors::INVALID_VERSION))?))
     };
-    let pools = pools
-        .chunks(2)
-        .map(&mut pool)
-        .collect::<Result<BTreeMap<_, _>, Reply>>()?;
+    let pools = pools.chunks(2).map(&mut pool).collect::<Result<BTreeMap<_, _>, Reply>>()?;
     let report = ProxyReport {
         address: text(address)?,
         kind: text(kind)?,
@@ -247,9 +242,7 @@ pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
         write: Write::Proxies(Box::new(ProxyRequest::List { pool })),
         render: Box::new(move |result| match result {
             Ok(WriteReply::Told(lines)) => {
-                let all = lines
-                    .iter()
-                    .filter_map(|line| serde_json::from_slice::<ProxyRow>(line.as_bytes()).ok());
+                let all = lines.iter().filter_map(|line| serde_json::from_slice::<ProxyRow>(line.as_bytes()).ok());
                 rows(&all.collect::<Vec<_>>())
             }
             _ => rows(&own),

@@ -20,11 +20,7 @@ use crate::view::View;
 
 /// Classifies CFG READS: read-only when only a group is given.
 pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
-    if args.len() > 3 {
-        ChangeScope::Cluster
-    } else {
-        ChangeScope::Nothing
-    }
+    if args.len() > 3 { ChangeScope::Cluster } else { ChangeScope::Nothing }
 }
 
 pub(super) fn reads(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -46,9 +42,7 @@ fn pools_of<'a>(view: &'a View<'_>, group: &Group) -> impl Iterator<Item = &'a A
 /// limit.
 pub(super) fn strictest_rules(view: &View<'_>, group: &Group) -> ReadRules {
     let rules = pools_of(view, group).map(|pool| pool.config.reads);
-    rules
-        .min_by_key(|rules| rules.max_replica_lag_bytes)
-        .unwrap_or_default()
+    rules.min_by_key(|rules| rules.max_replica_lag_bytes).unwrap_or_default()
 }
 
 /// Renders one map per replica.
@@ -70,10 +64,7 @@ fn list(view: &View<'_>, group: &Group) -> Reply {
             ("ip", Reply::bulk(address.ip.to_string())),
             ("port", Reply::bulk(address.port.to_string())),
             ("pools", Reply::bulk(serves.join(","))),
-            (
-                "state",
-                Reply::bulk(read_eligibility(group, *address, &rules, &sightings).to_string()),
-            ),
+            ("state", Reply::bulk(read_eligibility(group, *address, &rules, &sightings).to_string())),
             ("reads", Reply::bulk(decision)),
             ("until", Reply::bulk(until.unwrap_or_default())),
             ("reason", Reply::bulk(decided.map_or("", |reads| &*reads.reason))),
@@ -88,9 +79,7 @@ fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Op
     let [address, decision, options @ ..] = words else {
         return Err(shape());
     };
-    let address = std::str::from_utf8(address)
-        .ok()
-        .and_then(|text| text.parse::<Endpoint>().ok()?.address_in(group));
+    let address = std::str::from_utf8(address).ok().and_then(|text| text.parse::<Endpoint>().ok()?.address_in(group));
     let address = address.filter(|address| *address != group.primary && group.members.contains_key(address));
     let address = address.ok_or(Reply::error(errors::NO_SUCH_REPLICA))?;
     let serves = match decision.to_ascii_lowercase().as_slice() {

@@ -69,23 +69,14 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
     if let (ClusterAction::Reshard(by), false) = (&action, is_default(&migration)) {
         action = ClusterAction::ReshardWith(*by, migration);
     }
-    let request = ClusterRequest {
-        name,
-        action,
-        reason,
-        check,
-    };
+    let request = ClusterRequest { name, action, reason, check };
     Ok(request_planned_work(session, PlannedRequest::RedisCluster(request)))
 }
 
 fn node(view: &View<'_>, text: &[u8]) -> Result<(RedisClusterName, Address), Reply> {
     let address = address(text)?;
     let cluster = view.state.redis_cluster_at(address);
-    let unknown = || {
-        errors::refused(format_args!(
-            "{address} is no node of a Redis Cluster of the fleet file"
-        ))
-    };
+    let unknown = || errors::refused(format_args!("{address} is no node of a Redis Cluster of the fleet file"));
     Ok((cluster.ok_or_else(unknown)?.name.clone(), address))
 }
 

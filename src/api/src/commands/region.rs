@@ -35,11 +35,7 @@ fn text(word: &Bytes) -> String {
 /// Parses `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`; POOL and GROUP may
 /// repeat. Without `to`, primaries move to their home region.
 fn switch(to: Option<String>, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
-    let mut request = SwitchRequest {
-        home: to.is_none(),
-        to: to.unwrap_or_default(),
-        ..SwitchRequest::default()
-    };
+    let mut request = SwitchRequest { home: to.is_none(), to: to.unwrap_or_default(), ..SwitchRequest::default() };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         match word.to_ascii_lowercase().as_slice() {
@@ -62,10 +58,7 @@ fn switch(to: Option<String>, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
 
 /// `LOST <region> [CHECK] [REASON <text>]`
 fn takeover(to: String, words: &[Bytes]) -> Result<TakeoverRequest, Reply> {
-    let mut request = TakeoverRequest {
-        to,
-        ..TakeoverRequest::default()
-    };
+    let mut request = TakeoverRequest { to, ..TakeoverRequest::default() };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         match word.to_ascii_lowercase().as_slice() {

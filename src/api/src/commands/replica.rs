@@ -17,10 +17,7 @@ use crate::view::View;
 /// `ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>`
 pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     require_trusted_client(session, view)?;
-    let is = |place: usize, word: &str| {
-        args.get(place)
-            .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
-    };
+    let is = |place: usize, word: &str| args.get(place).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
     match args.len() {
         4 if is(2, "forget") => forget(view, &args[3]),
         5 if is(2, "add") => ask(args, MembershipAction::Join),
@@ -43,29 +40,17 @@ fn place(text: &[u8]) -> Result<Endpoint, Reply> {
 fn ask(args: &[Bytes], wish: MembershipAction) -> Result<Effect, Reply> {
     let group = GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
     let Endpoint { address, host } = place(&args[4])?;
-    let request = MembersRequest {
-        group,
-        address,
-        host,
-        wish,
-    };
+    let request = MembersRequest { group, address, host, wish };
     Ok(write(Write::Planned(Box::new(PlannedRequest::Members(request)))))
 }
 
 fn forget(view: &View<'_>, text: &[u8]) -> Result<Effect, Reply> {
     let place = place(text)?;
-    let named = |group: &Arc<Group>| {
-        view.state
-            .membership(group.id)?
-            .named(place.host.as_ref()?, place.address.port)
-    };
+    let named = |group: &Arc<Group>| view.state.membership(group.id)?.named(place.host.as_ref()?, place.address.port);
     let address = place.host.as_ref().and_then(|_| view.state.groups().find_map(named));
     let address = address.unwrap_or(place.address);
     Ok(match view.state.joining_or_left_group(address) {
-        Some(group) => change(PlannedWorkChange::Members {
-            group,
-            change: MembersChange::Forget { address },
-        }),
+        Some(group) => change(PlannedWorkChange::Members { group, change: MembersChange::Forget { address } }),
         None => Effect::Reply(Reply::OK),
     })
 }

@@ -110,10 +110,7 @@ impl SentAddresses {
             // A repeated lookup in the same state sends nothing new.
             return;
         }
-        let answer = SentEndpoint {
-            revision,
-            place: group.primary_endpoint(self.naming(state)),
-        };
+        let answer = SentEndpoint { revision, place: group.primary_endpoint(self.naming(state)) };
         self.ask(state, group.name.clone());
         self.put(state, group.name.clone(), answer);
     }
@@ -248,11 +245,7 @@ impl SentAddresses {
     }
 
     fn as_told(&self, place: &Endpoint) -> Endpoint {
-        if self.by_address {
-            place.by_address()
-        } else {
-            place.clone()
-        }
+        if self.by_address { place.by_address() } else { place.clone() }
     }
 
     fn naming(&self, state: &State) -> AnnounceMode {
@@ -291,10 +284,7 @@ impl SentAddresses {
         let mut spared = false;
         let mut switches = Vec::new();
         for group in state.moved_since(settled) {
-            let (known, to) = (
-                self.known(state, &group.name),
-                group.primary_endpoint(self.naming(state)),
-            );
+            let (known, to) = (self.known(state, &group.name), group.primary_endpoint(self.naming(state)));
             if known.is_none() && !self.reads_lists(filter) {
                 continue;
             }

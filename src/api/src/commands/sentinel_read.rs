@@ -23,14 +23,8 @@ pub(super) fn my_id(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Eff
 }
 
 pub(super) fn role(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
-    let names = view
-        .state
-        .groups_by_name()
-        .map(|group| Reply::bulk(group.name.as_str()));
-    Ok(Effect::Reply(Reply::Array(vec![
-        Reply::bulk("sentinel"),
-        Reply::Array(names.collect()),
-    ])))
+    let names = view.state.groups_by_name().map(|group| Reply::bulk(group.name.as_str()));
+    Ok(Effect::Reply(Reply::Array(vec![Reply::bulk("sentinel"), Reply::Array(names.collect())])))
 }
 
 pub(super) fn get_master_address(session: &Session, view: &View<'_>, group: Option<&Group>) -> Reply {
@@ -56,23 +50,14 @@ pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Re
     let encoded = || {
         let groups: Vec<_> = view.state.groups_by_name().collect();
         let mut out = BytesMut::with_capacity(groups.len() * ENTRY_BYTES);
-        let entries = groups.into_iter().map(|group| {
-            primary_entry(
-                view,
-                listener_mode,
-                &view.as_announced(group),
-                FieldSelection::NonDefault,
-            )
-        });
+        let entries = groups
+            .into_iter()
+            .map(|group| primary_entry(view, listener_mode, &view.as_announced(group), FieldSelection::NonDefault));
         encode_each(entries, protocol, &mut out);
         out.freeze()
     };
     let kind = (protocol, view.naming(listener_mode));
-    Ok(Effect::Reply(Reply::Raw(view.knowledge.lists().masters(
-        kind,
-        view,
-        Box::new(encoded),
-    ))))
+    Ok(Effect::Reply(Reply::Raw(view.knowledge.lists().masters(kind, view, Box::new(encoded)))))
 }
 
 fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, extent: FieldSelection) -> Reply {
@@ -94,10 +79,7 @@ fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, ex
 /// Returns what would block an automatic failover now, and for how much longer.
 fn held(view: &View<'_>, group: &Group) -> Option<FailoverHold> {
     let now = view.state.times(view.times);
-    failover_blocker(group, now).map(|held| FailoverHold {
-        why: held.to_string(),
-        left_ms: held.remaining_ms(now),
-    })
+    failover_blocker(group, now).map(|held| FailoverHold { why: held.to_string(), left_ms: held.remaining_ms(now) })
 }
 
 pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -116,18 +98,12 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
     let mut entries: Vec<_> = group.replicas().map(entry).filter(ReplicaEntry::announced).collect();
     if view.node.missed_switches.contains_key(&group.id) {
         // Proxies that poll take roles from this list, and would demote the new primary.
-        let is_master = |sighting: &Sighting| {
-            sighting
-                .last_info
-                .as_ref()
-                .is_some_and(|info| info.role == Role::Primary)
-        };
+        let is_master =
+            |sighting: &Sighting| sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Primary);
         entries.retain(|entry| !entry.sighting.is_some_and(is_master));
     }
     keep_near(session, view, group, &seen, &mut entries);
-    Ok(Effect::Reply(Reply::Array(
-        entries.iter().map(ReplicaEntry::render).collect(),
-    )))
+    Ok(Effect::Reply(Reply::Array(entries.iter().map(ReplicaEntry::render).collect())))
 }
 
 pub(super) fn sentinels(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -135,9 +111,7 @@ pub(super) fn sentinels(session: &mut Session, view: &View<'_>, args: &[Bytes]) 
     let entries = view.other_nodes().map(|(id, node)| {
         let peer = view.peer(*id);
         let shared = &view.state.header().shared;
-        let outside = shared
-            .outside_address(*id)
-            .filter(|_| session.listener_mode() == ListenerMode::Outside);
+        let outside = shared.outside_address(*id).filter(|_| session.listener_mode() == ListenerMode::Outside);
         NodeEntry {
             id: *id,
             node,
@@ -188,14 +162,9 @@ pub(super) fn is_master_down(_: &mut Session, view: &View<'_>, args: &[Bytes]) -
     };
     let host = String::from_utf8_lossy(&args[2]);
     let asked = Address::parse(&host, &port.to_string()).ok();
-    let down = asked
-        .or_else(|| primary_named(view, &host, port))
-        .is_some_and(|address| sees_primary_down(view, address));
-    Ok(Effect::Reply(Reply::Array(vec![
-        Reply::Integer(i64::from(down)),
-        Reply::bulk("*"),
-        Reply::Integer(0),
-    ])))
+    let down =
+        asked.or_else(|| primary_named(view, &host, port)).is_some_and(|address| sees_primary_down(view, address));
+    Ok(Effect::Reply(Reply::Array(vec![Reply::Integer(i64::from(down)), Reply::bulk("*"), Reply::Integer(0)])))
 }
 
 /// Returns the address of the primary with this host name and port.
@@ -237,9 +206,7 @@ pub(super) fn info_cache(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
 fn cached_info(view: &View<'_>, sighting: Option<Sighting>) -> Reply {
     let sighting = sighting.unwrap_or_default();
     let age_ms = sighting.last_info_at.map_or(0, |at| view.now.since(at));
-    let info = sighting
-        .raw_info
-        .map_or(Reply::Null, |text| Reply::bulk(text.to_bytes()));
+    let info = sighting.raw_info.map_or(Reply::Null, |text| Reply::bulk(text.to_bytes()));
     Reply::Array(vec![Reply::Integer(i64::try_from(age_ms).unwrap_or(i64::MAX)), info])
 }
 
@@ -295,8 +262,5 @@ fn answering(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Reply> {
 }
 
 fn moment(view: &View<'_>) -> RenderTime {
-    RenderTime {
-        now: view.now,
-        times: view.state.times(view.times),
-    }
+    RenderTime { now: view.now, times: view.state.times(view.times) }
 }

@@ -60,28 +60,15 @@ impl MonitorCommandArgs {
         let Self { name, place, quorum } = self;
         let configures = matches!(means, MonitorVariant::Configure);
         match place {
-            PrimaryLocation::Named(host, port) => Write::Monitor(MonitorByHostName {
-                name,
-                host,
-                port,
-                quorum,
-                settings,
-                configures,
-            }),
-            PrimaryLocation::At(primary) if configures => Write::Command(Command::Configure {
-                name,
-                primary,
-                host: None,
-                quorum,
-                settings,
-            }),
-            PrimaryLocation::At(primary) => Write::Command(Command::Monitor {
-                name,
-                primary,
-                host: None,
-                quorum,
-                settings,
-            }),
+            PrimaryLocation::Named(host, port) => {
+                Write::Monitor(MonitorByHostName { name, host, port, quorum, settings, configures })
+            }
+            PrimaryLocation::At(primary) if configures => {
+                Write::Command(Command::Configure { name, primary, host: None, quorum, settings })
+            }
+            PrimaryLocation::At(primary) => {
+                Write::Command(Command::Monitor { name, primary, host: None, quorum, settings })
+            }
         }
     }
 }
@@ -103,10 +90,7 @@ fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<MonitorCommandArgs, 
         return Err(Reply::error(errors::INVALID_HOST));
     }
     let wrong_port = || Reply::error(errors::INVALID_PORT_NUMBER);
-    let port = u16::try_from(port)
-        .ok()
-        .filter(|port| *port != 0)
-        .ok_or_else(wrong_port)?;
+    let port = u16::try_from(port).ok().filter(|port| *port != 0).ok_or_else(wrong_port)?;
     let place = match (ip, named) {
         (_, Some(host)) => PrimaryLocation::Named(host, port),
         (ip, None) => {
@@ -200,25 +184,19 @@ fn parse_target<'a>(group: Option<&Group>, words: &'a [Bytes]) -> Result<(Addres
     }
     let is_known = |host: &HostName| group.is_some_and(|group| group.hosts.values().any(|known| known == host));
     let named = HostName::new(first).ok().filter(is_known).map(Host::Name);
-    let host = named
-        .or_else(|| first.parse().ok().map(Host::Ip))
-        .ok_or_else(invalid_host)?;
+    let host = named.or_else(|| first.parse().ok().map(Host::Ip)).ok_or_else(invalid_host)?;
     let port = words.get(1).and_then(|port| parse_integer(port));
     let port = port.ok_or(Reply::error(errors::INVALID_PORT))?;
     let port = u16::try_from(port).map_err(|_| Reply::error(errors::INVALID_PORT_NUMBER))?;
     let address = match host {
         Host::Ip(ip) => Address::new(ip, port).map_err(|_| Reply::error(errors::INVALID_PORT_NUMBER))?,
-        Host::Name(host) => group
-            .and_then(|group| group.member_named(&host, port))
-            .ok_or_else(invalid_host)?,
+        Host::Name(host) => group.and_then(|group| group.member_named(&host, port)).ok_or_else(invalid_host)?,
     };
     Ok((address, &words[2..]))
 }
 
 pub(super) fn reset(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    Ok(write(Write::Reset {
-        pattern: args[2].to_vec(),
-    }))
+    Ok(write(Write::Reset { pattern: args[2].to_vec() }))
 }
 
 pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
@@ -233,13 +211,8 @@ pub(super) fn set(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Ef
 
 /// Refuses to turn `confirming-replicas` on for a group with an instance that is known to deny `CONFIG`.
 fn check_config_access(view: &View<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Reply> {
-    let turns_on = settings
-        .iter()
-        .any(|setting| matches!(setting, Setting::ConfirmingReplicas(1..)));
-    let group = view
-        .state
-        .group_named(name.as_str())
-        .filter(|group| turns_on && !group.manages_minimum());
+    let turns_on = settings.iter().any(|setting| matches!(setting, Setting::ConfirmingReplicas(1..)));
+    let group = view.state.group_named(name.as_str()).filter(|group| turns_on && !group.manages_minimum());
     let why = group.and_then(|group| config_denied(view.knowledge, group));
     why.map_or(Ok(()), |why| Err(errors::refused(why)))
 }
@@ -247,11 +220,7 @@ fn check_config_access(view: &View<'_>, name: &GroupName, settings: &[Setting]) 
 /// Refuses to combine `confirming-replicas` with `config-rewrite no` while only some instances are under `cfgserver run`. The state
 /// machine knows only whether any has been.
 fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Reply> {
-    let Some(group) = view
-        .state
-        .group_named(name.as_str())
-        .filter(|group| group.is_supervised)
-    else {
+    let Some(group) = view.state.group_named(name.as_str()).filter(|group| group.is_supervised) else {
         return Ok(());
     };
     let mut config = group.config.clone();
@@ -261,12 +230,7 @@ fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -
     if !config.needs_supervision() || group.config.needs_supervision() {
         return Ok(());
     }
-    match view
-        .knowledge
-        .setups(group)
-        .iter()
-        .find(|(_, setup)| setup.is_unsupervised)
-    {
+    match view.knowledge.setups(group).iter().find(|(_, setup)| setup.is_unsupervised) {
         Some((address, _)) => Err(errors::refused(format!(
             "group {name}: confirming-replicas needs config-rewrite yes, because {address} is not under cfgserver run"
         ))),
@@ -276,10 +240,7 @@ fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -
 
 /// Returns an effect that submits a write to the leader and replies as Sentinel does.
 pub(super) fn write(write: Write) -> Effect {
-    Effect::Write {
-        write,
-        render: Box::new(answer),
-    }
+    Effect::Write { write, render: Box::new(answer) }
 }
 
 /// Returns an effect that sends a request to the leader and replies with the document it returns.

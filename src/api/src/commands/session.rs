@@ -213,11 +213,7 @@ impl Session {
         }
         let switches = self.sent_addresses.missed_switches(&view.state, self.filter());
         let frames: Vec<_> = switches.iter().filter_map(|event| self.frames(event)).collect();
-        if frames.is_empty() {
-            None
-        } else {
-            Some(Reply::Many(frames))
-        }
+        if frames.is_empty() { None } else { Some(Reply::Many(frames)) }
     }
 
     /// Whether this subscriber waits for a `+switch-master` that the node has missed, and so must try another node. A client that
@@ -225,13 +221,10 @@ impl Session {
     pub fn has_missed_switch(&self, view: &View<'_>) -> bool {
         let is_missed = |(id, missed): (&GroupId, &MissedSwitch)| {
             let group = view.state.group(*id).filter(|group| group.primary == missed.from);
-            group
-                .filter(|_| self.connected <= missed.noticed_at)
-                .is_some_and(|group| {
-                    let primary = group.primary_endpoint(view.naming(self.listener_mode));
-                    self.sent_addresses
-                        .concerns(self.filter(), group.name.as_str(), &primary)
-                })
+            group.filter(|_| self.connected <= missed.noticed_at).is_some_and(|group| {
+                let primary = group.primary_endpoint(view.naming(self.listener_mode));
+                self.sent_addresses.concerns(self.filter(), group.name.as_str(), &primary)
+            })
         };
         view.node.missed_switches.iter().any(is_missed) && self.hears(SWITCH_CHANNEL)
     }
@@ -304,12 +297,8 @@ impl Session {
     }
 
     fn list_flags(&self) -> String {
-        let flags = [
-            (self.is_peer, 'S'),
-            (self.subscribed(), 'P'),
-            (self.tracking.is_some(), 't'),
-            (self.no_evict, 'e'),
-        ];
+        let flags =
+            [(self.is_peer, 'S'), (self.subscribed(), 'P'), (self.tracking.is_some(), 't'), (self.no_evict, 'e')];
         let set: String = flags.iter().filter(|(set, _)| *set).map(|(_, flag)| *flag).collect();
         if set.is_empty() { "N".to_owned() } else { set }
     }
@@ -437,11 +426,7 @@ impl Session {
         let bulk = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
         let mut frames = Vec::new();
         if self.channels.contains(channel) {
-            frames.push(Reply::Push(vec![
-                bulk("message"),
-                bulk(event.channel),
-                Reply::Bulk(event.payload.clone()),
-            ]));
+            frames.push(Reply::Push(vec![bulk("message"), bulk(event.channel), Reply::Bulk(event.payload.clone())]));
         }
         for pattern in self.patterns.iter().filter(|pattern| covers(pattern, event.channel)) {
             frames.push(Reply::Push(vec![
@@ -471,15 +456,9 @@ mod tests {
     fn the_number_of_subscriptions_is_bounded_and_repeating_one_is_free() {
         let mut session = session();
         for number in 0..SUBSCRIPTIONS_MAX {
-            session
-                .subscribe(SubscriptionKind::Channel, &Bytes::from(number.to_string()))
-                .unwrap();
+            session.subscribe(SubscriptionKind::Channel, &Bytes::from(number.to_string())).unwrap();
         }
-        assert!(
-            session
-                .subscribe(SubscriptionKind::Pattern, &Bytes::from("one-more"))
-                .is_err()
-        );
+        assert!(session.subscribe(SubscriptionKind::Pattern, &Bytes::from("one-more")).is_err());
         session.subscribe(SubscriptionKind::Channel, &Bytes::from("0")).unwrap();
         assert_eq!(session.subscriptions(), SUBSCRIPTIONS_MAX);
     }
@@ -487,12 +466,7 @@ mod tests {
     #[test]
     fn the_bytes_of_subscriptions_are_bounded() {
         let mut session = session();
-        session
-            .subscribe(
-                SubscriptionKind::Pattern,
-                &Bytes::from(vec![b'a'; SUBSCRIPTION_BYTES_MAX]),
-            )
-            .unwrap();
+        session.subscribe(SubscriptionKind::Pattern, &Bytes::from(vec![b'a'; SUBSCRIPTION_BYTES_MAX])).unwrap();
         assert!(session.subscribe(SubscriptionKind::Channel, &Bytes::from("b")).is_err());
     }
 

@@ -46,10 +46,8 @@ fn read<'a>(
     };
     let wrong = || errors::wrong_value(value, "SET", option);
     // `inherit` is a valid value of a free-text setting, so only CFG INHERIT can reset such a setting.
-    let has_words = !matches!(
-        row.kind,
-        SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed
-    );
+    let has_words =
+        !matches!(row.kind, SettingValueKind::Text(_) | SettingValueKind::Program { .. } | SettingValueKind::Renamed);
     if has_words && value.eq_ignore_ascii_case(settings::INHERIT.as_bytes()) {
         return Ok((Setting::Inherit(row.name.into()), rest));
     }
@@ -67,9 +65,7 @@ fn read<'a>(
         SettingValueKind::Count { least, set } => set(u32::try_from(number((*least).into())?).map_err(|_| wrong())?),
         SettingValueKind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
         SettingValueKind::Choice(words) => {
-            let chosen = words
-                .iter()
-                .find(|(word, _)| value.eq_ignore_ascii_case(word.as_bytes()));
+            let chosen = words.iter().find(|(word, _)| value.eq_ignore_ascii_case(word.as_bytes()));
             chosen.map(|(_, setting)| setting.clone()).ok_or_else(wrong)?
         }
         SettingValueKind::Program { set, missing } => match view {
@@ -102,10 +98,7 @@ fn rename(option: &[u8], command: &[u8], to: &[u8]) -> Result<Setting, Reply> {
         let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()));
         text.ok_or_else(|| errors::wrong_value(value, "SET", option))
     };
-    Ok(Setting::RenameCommand {
-        command: text(command)?,
-        to: text(to)?,
-    })
+    Ok(Setting::RenameCommand { command: text(command)?, to: text(to)? })
 }
 
 /// Validates a script path. Clients must not be able to run programs on the nodes unless the

@@ -192,21 +192,14 @@ impl Spec {
             // The row's name is longer than the request's first word, so it can match only as `container|name`.
             let bar = row.get(name.len()) == Some(&b'|');
             let in_container = bar && row[..name.len()].eq_ignore_ascii_case(name);
-            return in_container
-                && args
-                    .get(1)
-                    .is_some_and(|word| row[name.len() + 1..].eq_ignore_ascii_case(word));
+            return in_container && args.get(1).is_some_and(|word| row[name.len() + 1..].eq_ignore_ascii_case(word));
         };
         end == 0 && self.subcommands.is_empty() && row.eq_ignore_ascii_case(name)
     }
 
     pub(super) fn takes(&self, arguments: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 {
-            arguments >= wanted
-        } else {
-            arguments == wanted
-        }
+        if self.arity < 0 { arguments >= wanted } else { arguments == wanted }
     }
 }
 
@@ -223,11 +216,7 @@ pub(super) fn find(args: &[Bytes], last: Option<&'static Spec>) -> Result<&'stat
             .ok_or_else(|| errors::unknown_subcommand(&spec.name.to_uppercase(), subcommand))?,
         _ => spec,
     };
-    if spec.takes(args.len()) {
-        Ok(spec)
-    } else {
-        Err(errors::arity(spec.name))
-    }
+    if spec.takes(args.len()) { Ok(spec) } else { Err(errors::arity(spec.name)) }
 }
 
 /// Whether CLIENT PAUSE WRITE suspends this request.
@@ -257,9 +246,7 @@ pub(super) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
 /// Handles the HELP subcommand of any container.
 pub(super) fn help(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let upper = String::from_utf8_lossy(&args[0]).to_uppercase();
-    let mut lines = vec![format!(
-        "{upper} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    )];
+    let mut lines = vec![format!("{upper} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:")];
     let rows = named(table(), &args[0]).map_or(&[] as &[Spec], |spec| spec.subcommands);
     for row in rows.iter().filter(|row| row.short_name() != "help") {
         let name = row.short_name().to_uppercase();
@@ -311,11 +298,7 @@ mod tests {
             let last = find(&words(last), None).ok();
             for line in lines {
                 let alone = find(&words(line), None).map(|spec| spec.name);
-                assert_eq!(
-                    find(&words(line), last).map(|spec| spec.name),
-                    alone,
-                    "{line} after {last:?}"
-                );
+                assert_eq!(find(&words(line), last).map(|spec| spec.name), alone, "{line} after {last:?}");
             }
         }
     }

@@ -15,9 +15,7 @@ use crate::view::View;
 pub(super) fn start(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if view.state.header().level < FILES_LEVEL {
         // The next leader may run a release without this command. Reply as that release would: callers know its error.
-        return Err(Reply::error(
-            "ERR unknown subcommand 'start': not every node is upgraded yet",
-        ));
+        return Err(Reply::error("ERR unknown subcommand 'start': not every node is upgraded yet"));
     }
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::NO_SUCH_MASTER))?;
     let report = serde_json::from_slice::<StartReport>(&args[3]).map(Box::new);

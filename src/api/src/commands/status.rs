@@ -33,8 +33,7 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
             let picture = String::from_utf8_lossy(picture).into_owned();
             Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let mut text = String::new();
-                view.knowledge
-                    .map(&mut |map, verdicts| text = map.changes_since(&sources(view), verdicts, &picture));
+                view.knowledge.map(&mut |map, verdicts| text = map.changes_since(&sources(view), verdicts, &picture));
                 Reply::Bulk(text.into())
             }))
         }
@@ -42,8 +41,7 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
             let of = load_of(view, of)?;
             Effect::Deferred(Box::new(move |view: &View<'_>| {
                 let mut text = String::new();
-                view.knowledge
-                    .loads(&mut |loads| text = document(&loads.report(&sources(view), &of)));
+                view.knowledge.loads(&mut |loads| text = document(&loads.report(&sources(view), &of)));
                 Reply::Bulk(text.into())
             }))
         }
@@ -72,8 +70,7 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
                 if let GroupFilter::Pool(name) = &shared
                     && let Some(pool) = view.state.pool(name.as_str())
                 {
-                    view.knowledge
-                        .loads(&mut |loads| list.add_load(&view.state, pool, loads));
+                    view.knowledge.loads(&mut |loads| list.add_load(&view.state, pool, loads));
                 }
                 Reply::bulk(document(&list))
             }))
@@ -88,10 +85,7 @@ fn wrong_shape() -> Reply {
 
 fn fleet(names_users: bool, whole: DocumentKind) -> Effect {
     let made = Box::new(move |view: &View<'_>| {
-        let sources = StatusInput {
-            shows_user_names: names_users,
-            ..sources(view)
-        };
+        let sources = StatusInput { shows_user_names: names_users, ..sources(view) };
         let make = || document(&FleetStatus::new(&sources));
         Reply::bulk(view.knowledge.lists().status(names_users, view, Box::new(make)))
     });
@@ -134,9 +128,9 @@ fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<GroupFilter, Repl
         b"find" => Ok(GroupFilter::Text(String::from_utf8_lossy(what).to_lowercase())),
         b"host" => hosts(view, what).map(GroupFilter::Hosts),
         b"pool" => named(view, what).map(|pool| GroupFilter::Pool(pool.name.clone())),
-        b"only" => GroupStateFilter::parse(what)
-            .map(GroupFilter::Only)
-            .ok_or_else(|| Reply::error(errors::UNKNOWN_STATE)),
+        b"only" => {
+            GroupStateFilter::parse(what).map(GroupFilter::Only).ok_or_else(|| Reply::error(errors::UNKNOWN_STATE))
+        }
         _ => Err(wrong_shape()),
     }
 }

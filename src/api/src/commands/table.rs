@@ -108,18 +108,10 @@ const ROW: Spec = Spec {
 };
 
 /// Template for commands whose reply is correct even before the node has caught up.
-const EARLY_ROW: Spec = Spec {
-    may_run_early: true,
-    ..ROW
-};
+const EARLY_ROW: Spec = Spec { may_run_early: true, ..ROW };
 
-const SUBSCRIPTION_ROW: Spec = Spec {
-    flags: SUBSCRIPTION,
-    since: "2.0.0",
-    group: "pubsub",
-    while_subscribed: true,
-    ..EARLY_ROW
-};
+const SUBSCRIPTION_ROW: Spec =
+    Spec { flags: SUBSCRIPTION, since: "2.0.0", group: "pubsub", while_subscribed: true, ..EARLY_ROW };
 
 static TABLE: &[Spec] = &counted([
     Spec {
@@ -203,21 +195,12 @@ static TABLE: &[Spec] = &counted([
         subcommands: client::REQUESTS,
         ..EARLY_ROW
     },
-    Spec {
-        name: "command",
-        arity: -1,
-        subcommands: command::REQUESTS,
-        ..command::CONTAINER
-    },
+    Spec { name: "command", arity: -1, subcommands: command::REQUESTS, ..command::CONTAINER },
     Spec {
         name: "info",
         flags: &["loading", "stale"],
         categories: &["@dangerous"],
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ],
+        tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         usage: "[<section> ...]",
         summary: "Facts about this node, by section.",
         group: "server",
@@ -289,16 +272,6 @@ static TABLE: &[Spec] = &counted([
         run: Plain(pubsub::punsubscribe),
         ..SUBSCRIPTION_ROW
     },
-    Spec {
-        name: "sentinel",
-        arity: -2,
-        subcommands: sentinel::REQUESTS,
-        ..sentinel::CONTAINER
-    },
-    Spec {
-        name: "cfg",
-        arity: -2,
-        subcommands: cfg::REQUESTS,
-        ..cfg::CONTAINER
-    },
+    Spec { name: "sentinel", arity: -2, subcommands: sentinel::REQUESTS, ..sentinel::CONTAINER },
+    Spec { name: "cfg", arity: -2, subcommands: cfg::REQUESTS, ..cfg::CONTAINER },
 ]);

@@ -47,12 +47,8 @@ fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 fn sides(view: &View<'_>, name: &[u8]) -> Result<Reply, Reply> {
-    let joined = PoolName::new(name)
-        .ok()
-        .and_then(|name| view.state.joins().pools.get(&name));
-    let (joined, regions) = joined
-        .zip(Regions::of(&view.state))
-        .ok_or(Reply::error(errors::NO_SUCH_POOL))?;
+    let joined = PoolName::new(name).ok().and_then(|name| view.state.joins().pools.get(&name));
+    let (joined, regions) = joined.zip(Regions::of(&view.state)).ok_or(Reply::error(errors::NO_SUCH_POOL))?;
     let sides = JoinedPoolRouting {
         pools: joined.regions.clone().into_iter().zip(joined.pools.clone()).collect(),
         regions: regions.networks().collect(),
@@ -82,11 +78,7 @@ fn document(view: &View<'_>, name: &[u8], known: Option<(Revision, Option<Revisi
         let reads_are_known = reads.is_none_or(|reads| pool.readable.version <= reads);
         pool.version <= version && reads_are_known
     });
-    Ok(if is_known {
-        Reply::Simple("unchanged".into())
-    } else {
-        Reply::Bulk(view.state.topology_document(&pool))
-    })
+    Ok(if is_known { Reply::Simple("unchanged".into()) } else { Reply::Bulk(view.state.topology_document(&pool)) })
 }
 
 /// Whether the addresses of all the pool's servers are confirmed. After a restore they may predate

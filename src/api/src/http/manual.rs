@@ -17,10 +17,7 @@ impl HttpResponse {
 /// Adds `id` anchors to headings, and to list items that start with one or more kinds of problems.
 fn with_targets(body: &str) -> String {
     let named = |line: &str| {
-        if let Some((kinds, _)) = line
-            .strip_prefix("<li><code>")
-            .and_then(|rest| rest.split_once("</code>: "))
-        {
+        if let Some((kinds, _)) = line.strip_prefix("<li><code>").and_then(|rest| rest.split_once("</code>: ")) {
             let mut kinds = kinds.split("</code>, <code>");
             let first = kinds.next().unwrap_or_default();
             let others: String = kinds.map(|kind| format!("<span id=\"{kind}\"></span>")).collect();

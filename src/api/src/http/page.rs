@@ -31,9 +31,9 @@ pub(super) const HEADERS: &str = "Content-Security-Policy: default-src 'none'; s
 /// Returns a checksum of the UI files. It is part of their paths, so that a page never runs scripts
 /// of another version.
 pub(super) fn version() -> String {
-    let sum = FILES.iter().fold(crc32c::crc32c(PAGE.as_bytes()), |sum, (_, _, text)| {
-        crc32c::crc32c_append(sum, text.as_bytes())
-    });
+    let sum = FILES
+        .iter()
+        .fold(crc32c::crc32c(PAGE.as_bytes()), |sum, (_, _, text)| crc32c::crc32c_append(sum, text.as_bytes()));
     format!("{sum:08x}")
 }
 

@@ -145,10 +145,8 @@ fn takes_gzip(accepted: &[u8]) -> bool {
     let accepted = std::str::from_utf8(accepted).unwrap_or_default().to_ascii_lowercase();
     accepted.split(',').any(|one| {
         let mut parts = one.split(';').map(str::trim);
-        let weight = |part: &str| {
-            part.strip_prefix("q=")
-                .is_some_and(|weight| weight.trim_matches(['0', '.']).is_empty())
-        };
+        let weight =
+            |part: &str| part.strip_prefix("q=").is_some_and(|weight| weight.trim_matches(['0', '.']).is_empty());
         parts.next() == Some("gzip") && !parts.any(weight)
     })
 }

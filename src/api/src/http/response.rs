@@ -55,12 +55,7 @@ impl Status {
 
 impl HttpResponse {
     fn new(status: Status, format: Format, body: Bytes) -> Self {
-        Self {
-            status,
-            format,
-            body,
-            is_compressed: false,
-        }
+        Self { status, format, body, is_compressed: false }
     }
 
     fn text(status: Status, text: String) -> Self {
@@ -107,9 +102,8 @@ impl HttpResponse {
     /// Converts an error to the format expected at `target`: JSON under `/v1`.
     #[must_use]
     pub(super) fn formatted_for(self, target: &str) -> Self {
-        let is_for_programs = target
-            .strip_prefix("/v1")
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
+        let is_for_programs =
+            target.strip_prefix("/v1").is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
         if !is_for_programs || self.format == Format::Json {
             return self;
         }
@@ -132,11 +126,7 @@ impl HttpResponse {
             NodePage::Ready => (false, "", "the node has not caught up with its cluster yet"),
             NodePage::Leader => (node.leads(), "leader", "not the leader"),
         };
-        let (status, text) = if is_so {
-            (Status::Ok, yes)
-        } else {
-            (Status::Unavailable, no)
-        };
+        let (status, text) = if is_so { (Status::Ok, yes) } else { (Status::Unavailable, no) };
         Self::text(status, text.to_owned())
     }
 
@@ -197,11 +187,7 @@ impl HttpResponse {
             Format::Style | Format::Script => "max-age=31536000, immutable\r\nVary: Accept-Encoding",
             _ => "no-store",
         };
-        let encoding = if self.is_compressed {
-            "Content-Encoding: gzip\r\n"
-        } else {
-            ""
-        };
+        let encoding = if self.is_compressed { "Content-Encoding: gzip\r\n" } else { "" };
         let mut head = format!(
             "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nX-Content-Type-Options: nosniff\r\nContent-Length: {}\r\n\
              Cache-Control: {cache}\r\n{encoding}",
@@ -214,11 +200,7 @@ impl HttpResponse {
             _ => "",
         };
         let lists_methods = method == Method::Options || self.status == Status::ReadOnly;
-        let allow = if lists_methods {
-            "Allow: GET, HEAD, OPTIONS\r\n"
-        } else {
-            ""
-        };
+        let allow = if lists_methods { "Allow: GET, HEAD, OPTIONS\r\n" } else { "" };
         let connection = if keeps_open { "" } else { "Connection: close\r\n" };
         // Writing to a String cannot fail.
         _ = write!(head, "{extra}{allow}{connection}\r\n");

@@ -107,10 +107,7 @@ impl Route {
             [b"v1", b"map", picture] => vec![b"CFG", b"STATUS", b"MAP", picture],
             [b"v1", b"load"] => return load(query),
             [b"v1", b"status", group] => {
-                return Ok(Self::Document(
-                    request(&[b"CFG", b"STATUS", group]),
-                    DocumentKind::Group,
-                ));
+                return Ok(Self::Document(request(&[b"CFG", b"STATUS", group]), DocumentKind::Group));
             }
             [b"v1", b"find", text] => vec![b"CFG", b"STATUS", b"FIND", text],
             [b"v1", b"hosts", host] => vec![b"CFG", b"STATUS", b"HOST", host],
@@ -153,10 +150,7 @@ fn name_in(query: &str, kind: &[u8]) -> Result<Option<Bytes>, HttpResponse> {
 
 fn value_in(query: &str, option: &str) -> Result<Option<Bytes>, HttpResponse> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    pairs
-        .find(|(name, _)| *name == option)
-        .map(|(_, value)| decoded(value))
-        .transpose()
+    pairs.find(|(name, _)| *name == option).map(|(_, value)| decoded(value)).transpose()
 }
 
 fn status(query: &str) -> Result<Route, HttpResponse> {
@@ -165,18 +159,12 @@ fn status(query: &str) -> Result<Route, HttpResponse> {
     };
     let number = std::str::from_utf8(&rows).ok().and_then(|rows| rows.parse().ok());
     let number = number.ok_or_else(|| HttpResponse::bad_request("rows must be a number".to_owned()))?;
-    Ok(Route::Document(
-        request(&[b"CFG", b"STATUS", b"ROWS", &rows]),
-        DocumentKind::FirstRows(number),
-    ))
+    Ok(Route::Document(request(&[b"CFG", b"STATUS", b"ROWS", &rows]), DocumentKind::FirstRows(number)))
 }
 
 fn load(query: &str) -> Result<Route, HttpResponse> {
     let ask = |of: &[&[u8]]| {
-        Ok(Route::Command(
-            request(&[&[b"CFG".as_slice(), b"STATUS", b"LOAD"], of].concat()),
-            Format::Json,
-        ))
+        Ok(Route::Command(request(&[&[b"CFG".as_slice(), b"STATUS", b"LOAD"], of].concat()), Format::Json))
     };
     for kind in ["group", "pool", "host", "zone", "region"] {
         if let Some(name) = value_in(query, kind)? {

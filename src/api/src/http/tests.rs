@@ -17,19 +17,10 @@ fn a_request_is_taken_when_it_is_complete_and_the_next_one_stays() {
     }
     let mut input = BytesMut::from(&*(text.to_owned() + "HEAD / HTTP/1.0\r\n\r\nmore"));
     let first = HttpRequest::take(&mut input).unwrap().unwrap();
-    assert_eq!(
-        (first.target.as_str(), first.method, first.keep_alive),
-        ("/metrics", Method::Get, true)
-    );
-    assert_eq!(
-        first.credentials,
-        Credentials::Basic(Bytes::from("a"), Bytes::from("b:c"))
-    );
+    assert_eq!((first.target.as_str(), first.method, first.keep_alive), ("/metrics", Method::Get, true));
+    assert_eq!(first.credentials, Credentials::Basic(Bytes::from("a"), Bytes::from("b:c")));
     let second = HttpRequest::take(&mut input).unwrap().unwrap();
-    assert_eq!(
-        (second.method, second.keep_alive, second.credentials),
-        (Method::Head, false, Credentials::Absent)
-    );
+    assert_eq!((second.method, second.keep_alive, second.credentials), (Method::Head, false, Credentials::Absent));
     assert_eq!(&input[..], b"more");
 }
 
@@ -217,25 +208,16 @@ fn errors_get_the_status_that_clients_of_http_know() {
         ("ERR else", "400"),
     ] {
         let response = HttpResponse::from_reply(Reply::error(error), Format::Json);
-        assert!(
-            response
-                .head(Method::Get, true)
-                .starts_with(&format!("HTTP/1.1 {status} ")),
-            "{error}"
-        );
+        assert!(response.head(Method::Get, true).starts_with(&format!("HTTP/1.1 {status} ")), "{error}");
         assert_eq!(response.into_body(), format!("{{\"error\":\"{error}\"}}"));
     }
 }
 
 #[test]
 fn programs_get_every_error_as_json() {
-    for (target, expected) in [
-        ("/v1", true),
-        ("/v1/groups", true),
-        ("/v1/status/100%", true),
-        ("/v1x", false),
-        ("/other", false),
-    ] {
+    for (target, expected) in
+        [("/v1", true), ("/v1/groups", true), ("/v1/status/100%", true), ("/v1x", false), ("/other", false)]
+    {
         let body = Route::resolve(target).unwrap_err().into_body();
         assert_eq!(body.starts_with(b"{\"error\":"), expected, "{target}");
     }
@@ -248,29 +230,17 @@ fn programs_get_every_error_as_json() {
 
 #[test]
 fn long_responses_are_compressed_for_clients_that_can_read_that() {
-    for (accepted, expected) in [
-        ("gzip, deflate, br", true),
-        ("br;q=1.0, GZIP;q=0.2", true),
-        ("gzip;q=0", false),
-        ("br", false),
-    ] {
+    for (accepted, expected) in
+        [("gzip, deflate, br", true), ("br;q=1.0, GZIP;q=0.2", true), ("gzip;q=0", false), ("br", false)]
+    {
         let request = taken(&format!("GET / HTTP/1.1\r\nAccept-Encoding: {accepted}\r\n\r\n"));
         assert_eq!(request.unwrap().unwrap().accepts_gzip, expected, "{accepted}");
     }
     let plain = HttpResponse::trouble();
     let compressed = plain.clone().compressed();
-    assert!(
-        compressed
-            .head(Method::Get, true)
-            .contains("\r\nContent-Encoding: gzip\r\n")
-    );
+    assert!(compressed.head(Method::Get, true).contains("\r\nContent-Encoding: gzip\r\n"));
     let (plain, compressed) = (plain.into_body(), compressed.into_body());
-    assert!(
-        compressed.len() * 2 < plain.len(),
-        "{} of {}",
-        compressed.len(),
-        plain.len()
-    );
+    assert!(compressed.len() * 2 < plain.len(), "{} of {}", compressed.len(), plain.len());
     let mut read = Vec::new();
     std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut read).unwrap();
     assert_eq!(read, plain);
@@ -284,10 +254,7 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
     assert!(page.contains("<h2 id=\"the-majority-is-gone\">") && page.contains("href=\"#the-majority-is-gone\""));
     assert!(!page.contains(".md"), "the nodes have no other page");
     let rules = include_str!("../../../../scripts/monitoring/alerts.yml");
-    let in_rules = rules
-        .split("\"kind\", \"")
-        .skip(1)
-        .filter_map(|rest| rest.split('"').next());
+    let in_rules = rules.split("\"kind\", \"").skip(1).filter_map(|rest| rest.split('"').next());
     let status = [
         include_str!("../status/findings.rs"),
         include_str!("../status/nodes.rs"),
@@ -305,50 +272,34 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
     ];
     let without_tests = status.map(|text| text.split("#[cfg(test)]").next().unwrap_or_default());
     let status: String = without_tests.concat().split_whitespace().collect();
-    let calls = ["finding(\"", "of_groups(\"", "note(\"", "kind:\""]
-        .into_iter()
-        .flat_map(|call| status.split(call).skip(1));
+    let calls =
+        ["finding(\"", "of_groups(\"", "note(\"", "kind:\""].into_iter().flat_map(|call| status.split(call).skip(1));
     let mut in_status: Vec<&str> = calls.filter_map(|rest| rest.split('"').next()).collect();
     in_status.extend(
-        status
-            .split('"')
-            .filter(|text| text.starts_with("cluster-") && !text.contains("yes") && !text.ends_with('0')),
+        status.split('"').filter(|text| text.starts_with("cluster-") && !text.contains("yes") && !text.ends_with('0')),
     );
     assert!(in_status.len() > 20, "{in_status:?}");
     for kind in in_status {
-        assert!(
-            page.contains(&format!(" id=\"{kind}\">")),
-            "docs/operations/troubleshooting.md lacks {kind}"
-        );
+        assert!(page.contains(&format!(" id=\"{kind}\">")), "docs/operations/troubleshooting.md lacks {kind}");
     }
     let kinds: Vec<&str> = in_rules.collect();
     assert!(kinds.len() > 10, "{kinds:?}");
     for kind in kinds {
-        assert!(
-            page.contains(&format!("<li id=\"{kind}\">")),
-            "docs/operations/troubleshooting.md lacks {kind}"
-        );
+        assert!(page.contains(&format!("<li id=\"{kind}\">")), "docs/operations/troubleshooting.md lacks {kind}");
     }
 }
 
 /// The page shows a command beside each problem, and has one for kinds that it does not know.
 #[test]
 fn the_page_has_advice_for_the_problems_of_the_manual() {
-    let (manual, advice) = (
-        include_str!("../../../../docs/operations/troubleshooting.md"),
-        include_str!("page/advice.js"),
-    );
+    let (manual, advice) =
+        (include_str!("../../../../docs/operations/troubleshooting.md"), include_str!("page/advice.js"));
     let problems = manual.split("## Problems and alerts").nth(1).unwrap();
     let rows = problems.split("## Notes").next().unwrap().lines();
     let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("- `")?.split('`').next()));
     assert!(kinds.len() > 30);
     // `no-leader` needs no entry: the banner at the top of the page gives that advice.
     for kind in kinds.into_iter().filter(|kind| *kind != "no-leader") {
-        assert!(
-            [format!("'{kind}': "), format!("  {kind}: ")]
-                .iter()
-                .any(|key| advice.contains(key)),
-            "{kind}"
-        );
+        assert!([format!("'{kind}': "), format!("  {kind}: ")].iter().any(|key| advice.contains(key)), "{kind}");
     }
 }

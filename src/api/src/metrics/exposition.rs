@@ -35,12 +35,8 @@ impl Exposition {
             MetricType::Gauge => "gauge",
             MetricType::Histogram => "histogram",
         };
-        self.0
-            .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-        Metric {
-            text: &mut self.0,
-            name,
-        }
+        self.0.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+        Metric { text: &mut self.0, name }
     }
 
     /// Writes a gauge with one label, and one sample per label value.

@@ -20,12 +20,7 @@ const PROXY_POOLS_MAX: usize = 10_000;
 pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &StatusInput<'_>, survey: &mut FleetSurvey<'_>) {
     let led = view.knowledge.as_leader(&view.state, view.times, view.now);
     let is_leader = led.is_some();
-    if let Some(LeaderView {
-        proxies,
-        keepers,
-        settings,
-    }) = led
-    {
+    if let Some(LeaderView { proxies, keepers, settings }) = led {
         survey.status.add_proxies(proxies.into_iter().map(Into::into).collect());
         survey.status.add_keepers(&keepers);
         survey.status.add_settings(&settings);
@@ -73,53 +68,28 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &StatusInpu
 fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
     let mut put = |name, kind, help, value: fn(&JoinedRow) -> u64| {
         let mut metric = text.metric(name, kind, help);
-        rows.iter()
-            .for_each(|row| metric.value(&[("joined", &row.name)], value(row)));
+        rows.iter().for_each(|row| metric.value(&[("joined", &row.name)], value(row)));
     };
     let help = "Pairs of groups between which no writes are relayed.";
-    put(
-        "cfgserver_joined_pairs_stopped",
-        MetricType::Gauge,
-        help,
-        JoinedRow::stopped,
-    );
+    put("cfgserver_joined_pairs_stopped", MetricType::Gauge, help, JoinedRow::stopped);
     let help = "Age of the oldest write that has not reached the other region, in milliseconds.";
-    put("cfgserver_joined_behind_milliseconds", MetricType::Gauge, help, |row| {
-        row.report.behind_ms
-    });
-    put(
-        "cfgserver_joined_keys_unsettled",
-        MetricType::Gauge,
-        "Keys waiting to be copied.",
-        |row| row.report.unsettled,
-    );
+    put("cfgserver_joined_behind_milliseconds", MetricType::Gauge, help, |row| row.report.behind_ms);
+    put("cfgserver_joined_keys_unsettled", MetricType::Gauge, "Keys waiting to be copied.", |row| row.report.unsettled);
     let help =
         "Unix time at which the least recently compared pair finished its last full comparison; 0 before the first.";
-    put(
-        "cfgserver_joined_compared_timestamp_seconds",
-        MetricType::Gauge,
-        help,
-        |row| row.report.compared_at.map_or(0, |at| at.0 / 1_000),
-    );
-    put(
-        "cfgserver_joined_writes_total",
-        MetricType::Counter,
-        "Writes relayed to the other region.",
-        |row| row.report.writes,
-    );
+    put("cfgserver_joined_compared_timestamp_seconds", MetricType::Gauge, help, |row| {
+        row.report.compared_at.map_or(0, |at| at.0 / 1_000)
+    });
+    put("cfgserver_joined_writes_total", MetricType::Counter, "Writes relayed to the other region.", |row| {
+        row.report.writes
+    });
     let help = "Writes that lost to newer ones or failed in the authoritative region.";
-    put(
-        "cfgserver_joined_outdated_writes_total",
-        MetricType::Counter,
-        help,
-        |row| row.report.replaced + row.report.lost.iter().map(|lost| lost.writes).sum::<u64>(),
-    );
-    put(
-        "cfgserver_joined_defects_total",
-        MetricType::Counter,
-        "Keys that diverged for no known reason.",
-        |row| row.report.defects,
-    );
+    put("cfgserver_joined_outdated_writes_total", MetricType::Counter, help, |row| {
+        row.report.replaced + row.report.lost.iter().map(|lost| lost.writes).sum::<u64>()
+    });
+    put("cfgserver_joined_defects_total", MetricType::Counter, "Keys that diverged for no known reason.", |row| {
+        row.report.defects
+    });
     let mut metric = text.metric(
         "cfgserver_joined_conflicts_total",
         MetricType::Counter,
@@ -138,48 +108,27 @@ fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {
     }
     let mut put = |name, help, value: fn(&RedisClusterRow) -> u64| {
         let rows = status.redis_clusters.iter().filter(|row| row.health != Health::Unknown);
-        text.gauges(
-            name,
-            help,
-            "redis_cluster",
-            rows.map(|row| (row.name.as_str(), value(row))),
-        );
+        text.gauges(name, help, "redis_cluster", rows.map(|row| (row.name.as_str(), value(row))));
     };
-    put("cfgserver_redis_cluster_shards", "Shards of a Redis Cluster.", |row| {
-        row.shards
-    });
+    put("cfgserver_redis_cluster_shards", "Shards of a Redis Cluster.", |row| row.shards);
     let help = "Slots of a Redis Cluster with exactly one owner, which is up; 16384 when healthy.";
     put("cfgserver_redis_cluster_slots_served", help, |row| row.slots_served);
-    put("cfgserver_redis_cluster_nodes", "Nodes of a Redis Cluster.", |row| {
-        row.nodes
-    });
-    put(
-        "cfgserver_redis_cluster_nodes_up",
-        "Reachable nodes of a Redis Cluster.",
-        |row| row.nodes_up,
-    );
+    put("cfgserver_redis_cluster_nodes", "Nodes of a Redis Cluster.", |row| row.nodes);
+    put("cfgserver_redis_cluster_nodes_up", "Reachable nodes of a Redis Cluster.", |row| row.nodes_up);
     let help = "Slots of a Redis Cluster that remain to be migrated.";
     put("cfgserver_redis_cluster_slots_to_move", help, |row| {
         row.slot_change.as_ref().map_or(0, |change| change.slots_left)
     });
     let help = "Duration of the current slot migration of a Redis Cluster; 0 if there is none.";
     put("cfgserver_redis_cluster_slot_change_seconds", help, |row| {
-        row.slot_change
-            .as_ref()
-            .map_or(0, |change| change.since_ms.div_ceil(1_000))
+        row.slot_change.as_ref().map_or(0, |change| change.since_ms.div_ceil(1_000))
     });
     let help = "Keys in the largest slot of a Redis Cluster.";
-    put("cfgserver_redis_cluster_largest_slot_keys", help, |row| {
-        row.notable.largest_slot_keys
-    });
+    put("cfgserver_redis_cluster_largest_slot_keys", help, |row| row.notable.largest_slot_keys);
     let help = "CPU time of commands in the hottest slot of a Redis Cluster, if its servers measure it.";
-    put("cfgserver_redis_cluster_hottest_slot_cpu_seconds", help, |row| {
-        row.notable.hottest_slot_cpu_ms / 1_000
-    });
+    put("cfgserver_redis_cluster_hottest_slot_cpu_seconds", help, |row| row.notable.hottest_slot_cpu_ms / 1_000);
     let help = "Memory used by the primaries of a Redis Cluster.";
-    put("cfgserver_redis_cluster_memory_used_bytes", help, |row| {
-        row.memory.memory_used
-    });
+    put("cfgserver_redis_cluster_memory_used_bytes", help, |row| row.memory.memory_used);
 }
 
 fn splits(text: &mut Exposition, view: &View<'_>) {
@@ -203,17 +152,9 @@ fn instances(text: &mut Exposition, view: &View<'_>, instances: &InstanceCounts)
         failovers += u64::from(group.failover.is_some());
     }
     let help = "Redis instances by state, as seen by this node.";
-    let by_state = [
-        ("up", instances.up),
-        ("down", instances.down),
-        ("unknown", instances.unknown),
-    ];
+    let by_state = [("up", instances.up), ("down", instances.down), ("unknown", instances.unknown)];
     text.gauges("cfgserver_instances", help, "state", by_state);
-    text.gauge(
-        "cfgserver_syncs",
-        "Replicas with a full resync in progress.",
-        instances.syncing,
-    );
+    text.gauge("cfgserver_syncs", "Replicas with a full resync in progress.", instances.syncing);
     let help = "Primaries that this node considers down.";
     text.gauge("cfgserver_down_votes", help, instances.down_primaries);
     let help = "Primaries that a quorum of nodes considers down.";
@@ -242,12 +183,7 @@ fn regions(text: &mut Exposition, status: &FleetStatus) {
     }
     let mut put = |name, help, value: fn(&RegionRow) -> u64| {
         let regions = status.regions.iter().take(ZONES_MAX);
-        text.gauges(
-            name,
-            help,
-            "region",
-            regions.map(|region| (region.name.as_str(), value(region))),
-        );
+        text.gauges(name, help, "region", regions.map(|region| (region.name.as_str(), value(region))));
     };
     let help = "Primaries by region.";
     put("cfgserver_region_primaries", help, |region| region.primaries);
@@ -256,13 +192,9 @@ fn regions(text: &mut Exposition, status: &FleetStatus) {
     let help = "Groups with a healthy replica in this region and their primary in another: a region takeover would fail them over.";
     put("cfgserver_region_groups_ready", help, |region| region.ready);
     let help = "Groups with no replica in this region and their primary in another: a region takeover would skip them.";
-    put("cfgserver_region_groups_without_replica", help, |region| {
-        region.without_replica
-    });
+    put("cfgserver_region_groups_without_replica", help, |region| region.without_replica);
     let help = "Groups with their primary in this region that replicate to other regions through a keeper.";
-    put("cfgserver_region_groups_kept", help, |region| {
-        region.keepers.values().sum()
-    });
+    put("cfgserver_region_groups_kept", help, |region| region.keepers.values().sum());
     let help = "Largest replication lag among the replicas of a region, in bytes.";
     put("cfgserver_region_behind_bytes", help, |region| region.behind_bytes);
     let help = "Replication lag of the replica that lags by the most bytes in a region, in milliseconds.";

@@ -48,16 +48,12 @@ pub(super) fn write(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
 }
 
 fn write_confirming(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
-    let records = health
-        .iter()
-        .filter_map(|(group, _)| Some((*group, group.active_durability()?)));
+    let records = health.iter().filter_map(|(group, _)| Some((*group, group.active_durability()?)));
     let records = Vec::from_iter(records.take(GROUPS_MAX));
     if records.is_empty() {
         return;
     }
-    let asked = records
-        .iter()
-        .map(|(group, _)| (group.name.as_str(), u64::from(group.config.confirming_replicas)));
+    let asked = records.iter().map(|(group, _)| (group.name.as_str(), u64::from(group.config.confirming_replicas)));
     text.gauges(
         "cfgserver_group_confirming_replicas_asked",
         "The setting confirming-replicas of a group that has it.",
@@ -65,9 +61,7 @@ fn write_confirming(text: &mut Exposition, health: &[(&Group, GroupHealth)]) {
         asked,
     );
     let help = "Replicas without which the primary of such a group refuses writes. With 0 it is not failed over.";
-    let in_force = records
-        .iter()
-        .map(|(group, record)| (group.name.as_str(), u64::from(record.required)));
+    let in_force = records.iter().map(|(group, record)| (group.name.as_str(), u64::from(record.required)));
     text.gauges("cfgserver_group_confirming_replicas", help, "group", in_force);
 }
 

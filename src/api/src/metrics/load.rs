@@ -10,16 +10,8 @@ const SERIES_MAX: usize = 2_000;
 
 pub(super) fn write(text: &mut Exposition, state: &State, loads: &LoadHistory) {
     let mut all = vec![("fleet", String::new(), loads.of_fleet())];
-    all.extend(
-        state
-            .pools()
-            .map(|pool| ("pool", pool.name.to_string(), loads.of_pool(state, pool))),
-    );
-    all.extend(
-        loads
-            .of_redis_clusters()
-            .map(|(name, load)| ("redis_cluster", name.to_string(), load)),
-    );
+    all.extend(state.pools().map(|pool| ("pool", pool.name.to_string(), loads.of_pool(state, pool))));
+    all.extend(loads.of_redis_clusters().map(|(name, load)| ("redis_cluster", name.to_string(), load)));
     if loads.of_hosts().len() <= SERIES_MAX {
         all.extend(loads.of_hosts().map(|(host, load)| ("host", host.to_string(), load)));
     }
@@ -34,23 +26,15 @@ pub(super) fn write(text: &mut Exposition, state: &State, loads: &LoadHistory) {
         }
     };
     let help = "Request rate reported by Redis: on the primaries, or on all instances of a host.";
-    put("cfgserver_load_requests_per_second", help, |load| {
-        load.requests_per_second
+    put("cfgserver_load_requests_per_second", help, |load| load.requests_per_second);
+    put("cfgserver_load_clients", "Client connections: on the primaries, or on all instances of a host.", |load| {
+        load.clients
     });
-    put(
-        "cfgserver_load_clients",
-        "Client connections: on the primaries, or on all instances of a host.",
-        |load| load.clients,
-    );
-    put(
-        "cfgserver_load_memory_used_bytes",
-        "Memory used: on the primaries, or on all instances of a host.",
-        |load| load.memory.memory_used,
-    );
+    put("cfgserver_load_memory_used_bytes", "Memory used: on the primaries, or on all instances of a host.", |load| {
+        load.memory.memory_used
+    });
     let help = "Memory limit: on the primaries, or on all instances of a host; 0 without maxmemory.";
-    put("cfgserver_load_memory_limit_bytes", help, |load| {
-        load.memory.memory_limit
-    });
+    put("cfgserver_load_memory_limit_bytes", help, |load| load.memory.memory_limit);
     let help = "Fraction of maxmemory used by the fullest server of a pool. Absent unless all servers set maxmemory.";
     let fullest = state.pools().filter_map(|pool| {
         let percent = loads.fullest_percent(state, pool)?;

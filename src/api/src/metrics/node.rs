@@ -82,11 +82,9 @@ fn clients(text: &mut Exposition, view: &View<'_>) {
     text.counter("cfgserver_slow_subscribers_total", help, stats.slow_subscribers);
     let help = "Failed authentication attempts, and commands and channels denied by ACLs.";
     let mut metric = text.metric("cfgserver_denied_total", MetricType::Counter, help);
-    for (what, count) in [
-        ("login", stats.denied_logins),
-        ("command", stats.denied_commands),
-        ("channel", stats.denied_channels),
-    ] {
+    for (what, count) in
+        [("login", stats.denied_logins), ("command", stats.denied_commands), ("channel", stats.denied_channels)]
+    {
         metric.value(&[("what", what)], count);
     }
     let help = "CPU time of the process.";

@@ -36,11 +36,7 @@ pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
     text.counter("cfgserver_unknown_losses_total", help, counts.unknown_losses);
     let help = "Duration of failover and switchover phases: open (from the agreement that the primary is down), promote, follow.";
     let mut metric = text.metric("cfgserver_failover_phase_seconds", MetricType::Histogram, help);
-    for (phase, histogram) in [
-        ("open", &counts.open),
-        ("promote", &counts.promote),
-        ("follow", &counts.follow),
-    ] {
+    for (phase, histogram) in [("open", &counts.open), ("promote", &counts.promote), ("follow", &counts.follow)] {
         metric.histogram(&[("phase", phase)], histogram);
     }
 }

@@ -28,16 +28,14 @@ fn describe(left_ms: DurationMs) -> String {
 pub(super) fn of_node(sources: &StatusInput<'_>, range: Range<DurationMs>) -> Vec<Finding> {
     let certificates = sources.node.certificates.all().into_iter();
     let left = certificates.map(|(option, end)| (option, remaining_ms(sources, end)));
-    let found = left
-        .filter(|(_, left)| range.contains(left))
-        .map(|(option, left)| Finding {
-            kind: "certificate".to_owned(),
-            what: format!("node {}", sources.node.id),
-            text: format!("the certificate in {option} {}", describe(left)),
-            brief: format!("a certificate {}", describe(left)),
-            count: 1,
-            names: vec![option.to_owned()],
-        });
+    let found = left.filter(|(_, left)| range.contains(left)).map(|(option, left)| Finding {
+        kind: "certificate".to_owned(),
+        what: format!("node {}", sources.node.id),
+        text: format!("the certificate in {option} {}", describe(left)),
+        brief: format!("a certificate {}", describe(left)),
+        count: 1,
+        names: vec![option.to_owned()],
+    });
     found.collect()
 }
 
@@ -50,15 +48,9 @@ pub(super) fn of_instances(
     let left = ends.iter().map(|(address, end)| (address, remaining_ms(sources, *end)));
     let left = Vec::from_iter(left.filter(|(_, left)| range.contains(left)));
     let first = describe(left.iter().map(|(_, left)| *left).min()?);
-    let which = if left.len() == 1 {
-        "its certificate"
-    } else {
-        "the first of their certificates"
-    };
+    let which = if left.len() == 1 { "its certificate" } else { "the first of their certificates" };
     let text = format!("{which} {first}: renew it, and reload it with CONFIG SET tls-cert-file");
     let verbs = ["has a certificate that expires", "have certificates that expire"];
     let addresses = left.iter().map(|(address, _)| address);
-    finding("instance-certificate", "instance", addresses, text, |number| {
-        count_with_verb(number, "instance", verbs)
-    })
+    finding("instance-certificate", "instance", addresses, text, |number| count_with_verb(number, "instance", verbs))
 }

@@ -30,9 +30,8 @@ impl ConfirmedWrites {
     pub(super) fn of(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Self> {
         let record = group.active_durability()?;
         let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
-        let (restarted, absent): (Vec<_>, Vec<_>) = ask_planner(sources, group, seen, awaited_confirmers)
-            .into_iter()
-            .partition(is_up);
+        let (restarted, absent): (Vec<_>, Vec<_>) =
+            ask_planner(sources, group, seen, awaited_confirmers).into_iter().partition(is_up);
         let mut awaited = Vec::from_iter(absent.iter().map(Address::to_string));
         // Only the primary can show which writes a restarted replica had confirmed, so a failover waits for it.
         if awaited.is_empty() && !restarted.is_empty() {
@@ -41,9 +40,8 @@ impl ConfirmedWrites {
         let asked = group.config.confirming_replicas;
         let mut reasons = vec![degraded(group, record, &awaited, &denying_replicas(group, seen))];
         if group.config.needs_supervision()
-            && let Some((address, _)) = super::disputes::setups(sources, group)
-                .iter()
-                .find(|(_, setup)| setup.is_unsupervised)
+            && let Some((address, _)) =
+                super::disputes::setups(sources, group).iter().find(|(_, setup)| setup.is_unsupervised)
         {
             reasons.push(format!(
                 "{address} would not start fenced: start it with cfgserver run, or set config-rewrite=yes"
@@ -51,20 +49,13 @@ impl ConfirmedWrites {
         }
         reasons.retain(|reason| !reason.is_empty());
         let degraded = reasons.join("; ");
-        Some(Self {
-            asked,
-            in_force: record.required,
-            awaited,
-            degraded,
-        })
+        Some(Self { asked, in_force: record.required, awaited, degraded })
     }
 }
 
 /// Returns the replicas whose promotion would end the protection.
 fn denying_replicas(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
-    let denying = group
-        .replicas()
-        .filter(|(address, _)| seen.get(address).is_some_and(|seen| seen.denies_config));
+    let denying = group.replicas().filter(|(address, _)| seen.get(address).is_some_and(|seen| seen.denies_config));
     denying.map(|(address, _)| address.to_string()).collect()
 }
 
@@ -76,12 +67,8 @@ fn degraded(group: &Group, record: &Durability, awaited: &[String], denying: &[S
         0 => "no replica acknowledges writes".to_owned(),
         minimum => format!("the primary has only {}", count(minimum.into(), "replica")),
     };
-    let lowered = (record.required < asked).then(|| {
-        format!(
-            "confirming-replicas is {asked}, but {} in force: {cause}",
-            record.required
-        )
-    });
+    let lowered = (record.required < asked)
+        .then(|| format!("confirming-replicas is {asked}, but {} in force: {cause}", record.required));
     let waits = match record.required {
         0 => Some("no automatic failover".to_owned()),
         _ if !awaited.is_empty() => Some(format!("a failover would wait for {}", awaited.join(", "))),
@@ -91,12 +78,8 @@ fn degraded(group: &Group, record: &Durability, awaited: &[String], denying: &[S
         ),
         _ => None,
     };
-    let ends = (!denying.is_empty()).then(|| {
-        format!(
-            "CONFIG is denied on {}, so a promotion there would end the protection",
-            denying.join(", ")
-        )
-    });
+    let ends = (!denying.is_empty())
+        .then(|| format!("CONFIG is denied on {}, so a promotion there would end the protection", denying.join(", ")));
     let unfenced = group
         .members
         .iter()
@@ -135,10 +118,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Ad
     if !group.config.rewrites_config {
         fixed.push("config-rewrite is off, so the restart of an instance that is not under cfgserver run can lose confirmed writes");
     }
-    unsaved
-        .into_iter()
-        .chain(fixed.into_iter().map(str::to_owned))
-        .collect()
+    unsaved.into_iter().chain(fixed.into_iter().map(str::to_owned)).collect()
 }
 
 /// Builds the finding for these groups, each with [`ConfirmedWrites::degraded`].
@@ -148,11 +128,5 @@ pub(super) fn unprotected(groups: &[(&GroupName, String)]) -> Option<Finding> {
         _ => "have less protection of confirmed writes than asked: cfgserver status GROUP".to_owned(),
     };
     let brief = |number| format!("{} less protection than asked", count_have(number, "group"));
-    finding(
-        "confirming-replicas",
-        "group",
-        groups.iter().map(|(name, _)| name),
-        text,
-        brief,
-    )
+    finding("confirming-replicas", "group", groups.iter().map(|(name, _)| name), text, brief)
 }

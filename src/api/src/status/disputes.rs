@@ -9,10 +9,7 @@ use super::findings::finding;
 use super::{Finding, StatusInput};
 
 fn of_group<'a>(disputes: &'a Disputes, group: &'a Group) -> impl Iterator<Item = (Address, &'a Dispute)> {
-    group
-        .members
-        .keys()
-        .filter_map(|address| Some((*address, disputes.get(&(group.id, *address))?)))
+    group.members.keys().filter_map(|address| Some((*address, disputes.get(&(group.id, *address))?)))
 }
 
 pub(super) fn follow_majority(disputes: &Disputes, group: &Group, seen: &mut BTreeMap<Address, Sighting>) {
@@ -46,11 +43,7 @@ pub(super) fn dissenters(sources: &StatusInput<'_>, only: Option<&Group>) -> Opt
     };
     disputes.retain(|(_, dispute)| !dispute.dissenters.is_empty());
     let (address, first) = disputes.first()?;
-    let nodes: BTreeSet<NodeId> = disputes
-        .iter()
-        .flat_map(|(_, dispute)| &dispute.dissenters)
-        .copied()
-        .collect();
+    let nodes: BTreeSet<NodeId> = disputes.iter().flat_map(|(_, dispute)| &dispute.dissenters).copied().collect();
     let subject = match first.dissenters.first() {
         Some(node) if nodes.len() > 1 => format!("see otherwise than the majority. For example, node {node} "),
         _ => String::new(),

@@ -271,10 +271,7 @@ pub struct MemoryUse {
 impl MemoryUse {
     /// Returns usage as a percentage of the limit; 0 if the limit is unknown.
     pub fn percent(&self) -> u64 {
-        self.memory_used
-            .saturating_mul(100)
-            .checked_div(self.memory_limit)
-            .unwrap_or(0)
+        self.memory_used.saturating_mul(100).checked_div(self.memory_limit).unwrap_or(0)
     }
 }
 

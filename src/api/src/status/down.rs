@@ -39,11 +39,7 @@ impl DownCause {
                         && !info.unresponsive_replicas.contains(&address)
                 })
         };
-        if seen.values().any(lists_it) {
-            Self::ListedOnline
-        } else {
-            Self::NoSignOfLife
-        }
+        if seen.values().any(lists_it) { Self::ListedOnline } else { Self::NoSignOfLife }
     }
 }
 
@@ -67,28 +63,15 @@ impl<'a> DownInstance<'a> {
         if sighting.refusal().is_some() {
             return None;
         }
-        Some(Self {
-            address,
-            group,
-            down_ms,
-            cause: DownCause::of(group, address, seen),
-        })
+        Some(Self { address, group, down_ms, cause: DownCause::of(group, address, seen) })
     }
 
     fn describe(&self) -> String {
         let Self { address, group, .. } = self;
         let is_primary = *address == group.primary;
         let role = if is_primary { "primary" } else { "replica" };
-        let remove = format!(
-            "cfgserver replica remove {} {}",
-            shell::operand(&group.name),
-            shell::word(address)
-        );
-        let remove = if group.members.len() > 2 {
-            remove
-        } else {
-            format!("add another replica, then {remove}")
-        };
+        let remove = format!("cfgserver replica remove {} {}", shell::operand(&group.name), shell::word(address));
+        let remove = if group.members.len() > 2 { remove } else { format!("add another replica, then {remove}") };
         let rest = match &self.cause {
             DownCause::Replies(code) if code == "MISCONF" => {
                 ", replies MISCONF because it cannot save. Free disk space, or make its dir writable, then send it BGSAVE".to_owned()
@@ -101,11 +84,7 @@ impl<'a> DownInstance<'a> {
             DownCause::NoSignOfLife if is_primary => ". Start it".to_owned(),
             DownCause::NoSignOfLife => format!(". Start it, or if it is gone for good: {remove}"),
         };
-        format!(
-            "down for {}: {role} of {}{rest}",
-            format_duration(self.down_ms),
-            group.name
-        )
+        format!("down for {}: {role} of {}{rest}", format_duration(self.down_ms), group.name)
     }
 }
 
@@ -118,18 +97,9 @@ pub(super) fn summarize(down: &[&DownInstance<'_>]) -> Option<Finding> {
     let text = if let [one] = down {
         one.describe()
     } else {
-        let each: Vec<String> = examples
-            .values()
-            .map(|one| format!("{} is {}", one.address, one.describe()))
-            .collect();
+        let each: Vec<String> = examples.values().map(|one| format!("{} is {}", one.address, one.describe())).collect();
         format!("are down. For example, {}", each.join(". And "))
     };
     let brief = |number| format!("{} down", count_are(number, "instance"));
-    finding(
-        "instance-down",
-        "instance",
-        down.iter().map(|one| one.address),
-        text,
-        brief,
-    )
+    finding("instance-down", "instance", down.iter().map(|one| one.address), text, brief)
 }

@@ -42,13 +42,7 @@ pub(super) fn overdue(sources: &StatusInput<'_>) -> Option<Finding> {
         _ => "are still drained and overdue: cfgserver maintenance".to_owned(),
     };
     let brief = |number| format!("{} drained for too long", count_are(number, "host"));
-    finding(
-        "drain-overdue",
-        "host",
-        drains.iter().map(|(host, _)| host),
-        text,
-        brief,
-    )
+    finding("drain-overdue", "host", drains.iter().map(|(host, _)| host), text, brief)
 }
 
 /// Returns notes on drained hosts, and on groups left without an eligible replica by them. `groups`
@@ -64,10 +58,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
                 DrainPhase::Returning => {
                     format!(
                         "{host}: moving {} back",
-                        count(
-                            (drain.primaries.len() + sources.state.shards_taken_from(*host)) as u64,
-                            "primary"
-                        )
+                        count((drain.primaries.len() + sources.state.shards_taken_from(*host)) as u64, "primary")
                     )
                 }
             };
@@ -76,20 +67,13 @@ pub(super) fn notes(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Findi
             }
             // Proxies on the named hosts may be down. Omit a host that is getting its primaries back: it should be up.
             let away = drain.is_active().then(|| host.to_string());
-            Finding {
-                count: 1,
-                names: away.into_iter().collect(),
-                ..note(DRAINED, "drain", text, &[])
-            }
+            Finding { count: 1, names: away.into_iter().collect(), ..note(DRAINED, "drain", text, &[]) }
         })
         .collect();
     let names = groups.iter().filter(|row| is_degraded_by_drain(sources, row));
     let lacking = names.count() as u64;
     if lacking > 0 {
-        let text = format!(
-            "{} no healthy replica until the drained hosts are back",
-            count_have(lacking, "group")
-        );
+        let text = format!("{} no healthy replica until the drained hosts are back", count_have(lacking, "group"));
         notes.push(note("one-copy-announced", "drain", text, &[]));
     }
     notes

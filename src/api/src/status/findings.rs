@@ -82,12 +82,10 @@ impl<'a> GroupIssues<'a> {
                 self.promoted.push((*address, &group.name));
             }
             let alone = info.filter(|_| has_the_only_keys(group, seen, *address));
-            self.only_keys
-                .extend(alone.map(|info| (*address, &group.name, info.keys)));
+            self.only_keys.extend(alone.map(|info| (*address, &group.name, info.keys)));
             let missing = info.filter(|_| *address != group.primary && member.quarantine.is_none());
             let missing = missing.and_then(|info| missing_keys(group, seen, *address, info));
-            self.missing_keys
-                .extend(missing.map(|missing| (*address, &group.name, missing)));
+            self.missing_keys.extend(missing.map(|missing| (*address, &group.name, missing)));
             let end = seen.get(address).and_then(|sighting| sighting.certificate_end);
             self.certificate_ends.extend(end.map(|end| (*address, end)));
             let why = member.quarantine.as_deref();
@@ -100,8 +98,7 @@ impl<'a> GroupIssues<'a> {
             self.refusing.push((&group.name, refusals));
         }
         let degraded = ConfirmedWrites::of(sources, group, seen).map(|confirmed| confirmed.degraded);
-        self.unprotected
-            .extend(degraded.filter(|why| !why.is_empty()).map(|why| (&group.name, why)));
+        self.unprotected.extend(degraded.filter(|why| !why.is_empty()).map(|why| (&group.name, why)));
         if group.config.quorum as usize > electorate {
             self.outvoted.push(group);
         }
@@ -247,11 +244,7 @@ impl<'a> GroupIssues<'a> {
         problems.extend(incidents(IncidentKind::WouldRefuseWrites));
         problems.extend(incidents(IncidentKind::WouldRefuseClients));
         problems.extend(incidents(IncidentKind::UnsavedRole));
-        problems.extend(certificates::of_instances(
-            sources,
-            &self.certificate_ends,
-            certificates::URGENT,
-        ));
+        problems.extend(certificates::of_instances(sources, &self.certificate_ends, certificates::URGENT));
         problems.extend(self.outvoted());
         problems.extend(self.refusing_orders());
         problems.extend(unknown(unknowns));
@@ -300,11 +293,7 @@ impl<'a> GroupIssues<'a> {
         };
         let addresses = self.only_keys.iter().map(|(address, ..)| address);
         let brief = |number| {
-            count_with_verb(
-                number,
-                "instance",
-                ["has keys but an empty primary", "have keys but empty primaries"],
-            )
+            count_with_verb(number, "instance", ["has keys but an empty primary", "have keys but empty primaries"])
         };
         finding("only-keys", "instance", addresses, text, brief)
     }
@@ -323,11 +312,7 @@ impl<'a> GroupIssues<'a> {
 
     fn outvoted(&self) -> Option<Finding> {
         let quorum = self.outvoted.iter().map(|group| group.config.quorum).max()?;
-        let verb = if self.outvoted.len() == 1 {
-            "requires"
-        } else {
-            "require"
-        };
+        let verb = if self.outvoted.len() == 1 { "requires" } else { "require" };
         let text = format!(
             "{verb} {quorum} votes, more than there are voting nodes: no automatic failover. Add or start nodes, or run: cfgserver group set {} quorum=N",
             match self.outvoted.as_slice() {
@@ -350,11 +335,7 @@ impl<'a> GroupIssues<'a> {
     /// Returns the informational findings.
     pub(super) fn notes(&self, sources: &StatusInput<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
         let mut notes = drains::notes(sources, groups);
-        notes.extend(certificates::of_instances(
-            sources,
-            &self.certificate_ends,
-            certificates::SOON,
-        ));
+        notes.extend(certificates::of_instances(sources, &self.certificate_ends, certificates::SOON));
         for (end, names) in &self.off {
             let end = end.map(|end| format!(" {}", until(end, sources.times.wall)));
             let by = decided(sources, names, "failover");
@@ -380,11 +361,7 @@ impl<'a> GroupIssues<'a> {
             notes.push(note("foreign-sentinel", "note", text, &names));
         }
         if !self.warned.is_empty() {
-            let group = if let [name] = self.warned.as_slice() {
-                name.as_str()
-            } else {
-                "GROUP"
-            };
+            let group = if let [name] = self.warned.as_slice() { name.as_str() } else { "GROUP" };
             let text = format!(
                 "{}: settings or permissions need fixing: cfgserver status {}",
                 subject(&self.warned),
@@ -492,23 +469,13 @@ pub(super) fn finding<T: ToString>(
         [name] => format!("{noun} {name}"),
         _ => count(number, noun),
     };
-    Some(Finding {
-        kind: kind.to_owned(),
-        what,
-        text,
-        brief: brief(number),
-        count: number,
-        names,
-    })
+    Some(Finding { kind: kind.to_owned(), what, text, brief: brief(number), count: number, names })
 }
 
 /// Builds one finding without names, for groups that `attention` already lists.
 fn of_groups(kind: &str, groups: &[&GroupRow], text: String, brief: impl Fn(u64) -> String) -> Option<Finding> {
     let finding = finding(kind, "group", groups.iter().map(|row| &row.name), text, brief)?;
-    Some(Finding {
-        names: Vec::new(),
-        ..finding
-    })
+    Some(Finding { names: Vec::new(), ..finding })
 }
 
 fn with_health(groups: &[GroupRow], health: GroupHealth) -> Vec<&GroupRow> {
@@ -520,11 +487,7 @@ fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
         [row] => {
             let since = row.condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
             let verb = if since.is_some() { "has had" } else { "has" };
-            format!(
-                "{verb} no primary{}: {}",
-                since.unwrap_or_default(),
-                row.condition.reason
-            )
+            format!("{verb} no primary{}: {}", since.unwrap_or_default(), row.condition.reason)
         }
         _ => format!("have no primary: {SEE_GROUPS}"),
     };
@@ -549,11 +512,8 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
         (_, false) => format!("cannot fail over: {SEE_GROUPS}"),
     };
     let is_barred = |row: &&GroupRow| row.condition.reason.contains(&Ineligible::PriorityZero.to_string());
-    let text = if groups.iter().any(is_barred) {
-        format!("{text}. Give a replica a replica-priority above 0")
-    } else {
-        text
-    };
+    let text =
+        if groups.iter().any(is_barred) { format!("{text}. Give a replica a replica-priority above 0") } else { text };
     let brief = |number| match alone {
         true => format!("{} no healthy replica", count_have(number, "group")),
         false => format!("{} cannot fail over", count(number, "group")),
@@ -567,9 +527,7 @@ fn unknown(groups: Vec<&GroupRow>) -> Option<Finding> {
         true => format!("state unknown: {reason}"),
         false => format!("state unknown: {SEE_GROUPS}"),
     };
-    of_groups("unknown", &groups, text, |number| {
-        format!("{} in an unknown state", count_are(number, "group"))
-    })
+    of_groups("unknown", &groups, text, |number| format!("{} in an unknown state", count_are(number, "group")))
 }
 
 fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
@@ -577,11 +535,7 @@ fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
     let down: Vec<_> = down.filter(|(ip, _)| !is_downtime_expected(sources, **ip)).collect();
     let mut all = Host::default();
     down.iter().for_each(|(_, host)| all.merge(host));
-    let (verb, its) = if down.len() == 1 {
-        ("", "its")
-    } else {
-        ("are ", "their")
-    };
+    let (verb, its) = if down.len() == 1 { ("", "its") } else { ("are ", "their") };
     let since = format_duration(sources.now.since(all.down_since));
     let text = format!(
         "{verb}down for {since}: {}; {}. If that is for good: cfgserver replica remove GROUP HOST:PORT",

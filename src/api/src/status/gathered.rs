@@ -94,16 +94,7 @@ impl<'a> GroupScan<'a> {
 
     /// Merges in the data of the next batch of groups.
     fn append(&mut self, next: Self) {
-        let Self {
-            health,
-            attention,
-            instances,
-            replicas,
-            hosts,
-            found,
-            places,
-            regions,
-        } = next;
+        let Self { health, attention, instances, replicas, hosts, found, places, regions } = next;
         self.health.extend(health);
         self.attention.extend(attention);
         self.instances.append(instances);

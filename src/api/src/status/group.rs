@@ -170,20 +170,10 @@ impl GroupStatus {
         let seen = sources.seen(group);
         let (condition, selection) = assess(sources, group, &seen);
         let electorate = super::nodes::voting(sources);
-        let servers = state
-            .pools_of(&group.name)
-            .iter()
-            .filter_map(|name| state.pool(name.as_str()));
+        let servers = state.pools_of(&group.name).iter().filter_map(|name| state.pool(name.as_str()));
         let servers = servers.flat_map(|pool| {
-            let own = pool
-                .config
-                .servers
-                .iter()
-                .filter(move |server| server.group == group.name);
-            own.map(move |server| ServerRow {
-                pool: pool.name.to_string(),
-                server: server.name.to_string(),
-            })
+            let own = pool.config.servers.iter().filter(move |server| server.group == group.name);
+            own.map(move |server| ServerRow { pool: pool.name.to_string(), server: server.name.to_string() })
         });
         // Only the primary's quarantine needs a warning: a replica's is shown as the reason in its row.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
@@ -201,18 +191,12 @@ impl GroupStatus {
             cannot_fail_over: super::nodes::failover_obstacle(sources, group).unwrap_or_default(),
             cannot_switch_over: RequiredCommand::switchover_blocker(group, &sources.sightings.refused(group))
                 .unwrap_or_default(),
-            warnings: of_primary
-                .into_iter()
-                .chain(warnings(group, electorate, sources.sightings))
-                .collect(),
+            warnings: of_primary.into_iter().chain(warnings(group, electorate, sources.sightings)).collect(),
             notes: unproven_restart(group, seen.get(&group.primary))
                 .into_iter()
                 .chain(differences.iter().map(|one| format!("{} {}", one.successor, one.text)))
                 .chain(confirmed_writes::notes(sources, group, &seen))
-                .chain(SetupFault::describe_all(
-                    &group.name,
-                    &SetupFault::of_trade_offs(group, &seen),
-                ))
+                .chain(SetupFault::describe_all(&group.name, &SetupFault::of_trade_offs(group, &seen)))
                 .collect(),
             hides_users: sources.sightings.hides_users(group),
             servers: servers.collect(),
@@ -229,13 +213,8 @@ impl GroupStatus {
 /// Describes a primary that this node saw restart from files without a replication position.
 fn unproven_restart(group: &Group, primary: Option<&Sighting>) -> Option<String> {
     let (seen, info) = primary.and_then(|seen| Some((seen, seen.last_info.as_deref()?)))?;
-    let started_at = seen
-        .last_info_at?
-        .minus(info.uptime_s.saturating_add(1).saturating_mul(1_000));
-    let was_promoted = group
-        .switches
-        .last()
-        .is_some_and(|last| last.to_run_id.as_ref() == Some(&info.run_id));
+    let started_at = seen.last_info_at?.minus(info.uptime_s.saturating_add(1).saturating_mul(1_000));
+    let was_promoted = group.switches.last().is_some_and(|last| last.to_run_id.as_ref() == Some(&info.run_id));
     let is_restarted = started_at > seen.watched_since && !group.histories.is_empty() && !was_promoted;
     let is_silent = info.role == Role::Primary && info.fork_position().is_none() && !info.loaded_nothing();
     (is_restarted && is_silent).then(|| {
@@ -253,9 +232,7 @@ pub(super) fn instance_rows(
 ) -> Vec<InstanceRow> {
     let zones = Zones::of(sources.state);
     let replicas = group.replicas().map(|(address, _)| address);
-    let wanted = std::iter::once(&group.primary)
-        .chain(replicas)
-        .filter(|address| is_wanted(address));
+    let wanted = std::iter::once(&group.primary).chain(replicas).filter(|address| is_wanted(address));
     let rows = wanted.map(|address| InstanceRow {
         zone: zones.of_ip(address.ip).to_owned(),
         ..instance(sources, group, *address, seen, selection)
@@ -298,28 +275,14 @@ fn instance(
         keys: own.map(|own| own.keys),
         memory: MemoryUse {
             memory_used: memory.used,
-            memory_limit: if memory.limit == 0 {
-                memory.installed
-            } else {
-                memory.limit
-            },
+            memory_limit: if memory.limit == 0 { memory.installed } else { memory.limit },
         },
         version: own.map(|own| own.release.label()).unwrap_or_default(),
-        unfit: selection
-            .ineligible
-            .get(&address)
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        unfit: selection.ineligible.get(&address).map(ToString::to_string).unwrap_or_default(),
         is_next: selection.chosen.as_ref().is_some_and(|(chosen, _)| *chosen == address),
         is_newer: SetupFault::of_release(group, seen, address).is_some(),
-        last_resort: selection
-            .ineligible
-            .get(&address)
-            .is_some_and(|why| why.has_good_data()),
-        remote: matches!(
-            selection.ineligible.get(&address),
-            Some(Ineligible::RemoteRegion { .. })
-        ),
+        last_resort: selection.ineligible.get(&address).is_some_and(|why| why.has_good_data()),
+        remote: matches!(selection.ineligible.get(&address), Some(Ineligible::RemoteRegion { .. })),
         last_error: sighting.map_or_else(String::new, |sighting| sighting.last_error().to_owned()),
     }
 }
@@ -337,11 +300,7 @@ fn state(sighting: &Sighting) -> InstanceState {
 /// requires good replicas.
 fn isolated(group: &Group, primary: Option<&Sighting>) -> IsolatedPrimary {
     let reported = || Some(primary?.last_info.as_ref()?.needs_replicas);
-    match group
-        .active_durability()
-        .map(|record| record.required > 0)
-        .or_else(reported)
-    {
+    match group.active_durability().map(|record| record.required > 0).or_else(reported) {
         Some(true) => IsolatedPrimary::RefusesWrites,
         Some(false) => IsolatedPrimary::TakesWrites,
         None => IsolatedPrimary::Unknown,

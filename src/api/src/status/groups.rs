@@ -98,12 +98,7 @@ impl GroupList {
         };
         let left_out = rows.len().saturating_sub(most) as u64;
         rows.truncate(most);
-        Self {
-            source: sources.source(),
-            groups: rows,
-            left_out,
-            ..Self::default()
-        }
+        Self { source: sources.source(), groups: rows, left_out, ..Self::default() }
     }
 
     /// Adds the load to the list of a pool.
@@ -159,12 +154,7 @@ fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Opt
         GroupFilter::Text(_) | GroupFilter::Hosts(_) | GroupFilter::Only(_) => Vec::new(),
     };
     let problems = findings::of_group(sources, group, &seen, &condition);
-    Some(ListedGroup {
-        row: GroupRow::new(sources, group, condition, &problems),
-        servers,
-        instances,
-        load: None,
-    })
+    Some(ListedGroup { row: GroupRow::new(sources, group, condition, &problems), servers, instances, load: None })
 }
 
 fn has_text(group: &Group, text: &str) -> bool {

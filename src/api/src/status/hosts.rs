@@ -44,11 +44,7 @@ impl HostContributions {
             switch.at.0.checked_sub(sources.times.log.0.saturating_sub(silent_ms))
         });
         self.0.extend(replaced_ms.map(|replaced_ms| {
-            let part = Host {
-                replaced: 1,
-                replaced_ms,
-                ..Host::default()
-            };
+            let part = Host { replaced: 1, replaced_ms, ..Host::default() };
             (switch.from.ip, part)
         }));
     }
@@ -56,10 +52,7 @@ impl HostContributions {
     pub(super) fn add_redis_cluster(&mut self, picture: &RedisClusterSnapshot) {
         for (id, node) in &picture.nodes {
             let is_primary = picture.is_primary(id);
-            let mut part = Host {
-                instances: 1,
-                ..Host::default()
-            };
+            let mut part = Host { instances: 1, ..Host::default() };
             match (node.info(), node.down_ms()) {
                 (Some(info), _) => part.add_running(is_primary, Some(info.memory)),
                 (None, Some(ms)) => {
@@ -134,19 +127,12 @@ impl Host {
     }
 
     pub(super) fn memory(&self) -> MemoryUse {
-        let allowed = if self.has_unlimited {
-            self.installed
-        } else {
-            self.allowed
-        };
+        let allowed = if self.has_unlimited { self.installed } else { self.allowed };
         let memory_limit = match self.installed {
             0 => allowed,
             installed => allowed.min(installed),
         };
-        MemoryUse {
-            memory_used: self.used,
-            memory_limit,
-        }
+        MemoryUse { memory_used: self.used, memory_limit }
     }
 
     /// Adds another instance's or host's totals.
@@ -176,10 +162,7 @@ impl Host {
 
     /// Returns the contribution of one instance.
     fn of(sighting: Option<&Sighting>, is_primary: bool) -> Self {
-        let mut part = Self {
-            instances: 1,
-            ..Self::default()
-        };
+        let mut part = Self { instances: 1, ..Self::default() };
         part.unknown = u64::from(sighting.is_none_or(|sighting| sighting.verdict == Verdict::Unknown));
         if let Some(since) = sighting.and_then(down_since) {
             part.down = 1;
@@ -220,11 +203,7 @@ mod tests {
         for memory in sizes {
             let mut info = healthy_info("a", Role::Replica);
             info.memory = *memory;
-            let sighting = Sighting {
-                verdict: Verdict::Up,
-                last_info: Some(Arc::new(info)),
-                ..Sighting::default()
-            };
+            let sighting = Sighting { verdict: Verdict::Up, last_info: Some(Arc::new(info)), ..Sighting::default() };
             host.merge(&Host::of(Some(&sighting), false));
         }
         host
@@ -236,12 +215,7 @@ mod tests {
             let memory = host(sizes).memory();
             (memory.memory_used, memory.memory_limit)
         };
-        let sizes = |used, limit, installed| MemorySizes {
-            used,
-            limit,
-            installed,
-            ..MemorySizes::default()
-        };
+        let sizes = |used, limit, installed| MemorySizes { used, limit, installed, ..MemorySizes::default() };
         let limited = sizes(10, 40, 100);
         assert_eq!(limits(&[limited, limited]), (20, 80));
         assert_eq!(limits(&[limited, limited, limited]), (30, 100));

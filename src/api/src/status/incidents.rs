@@ -48,72 +48,41 @@ impl IncidentKind {
     fn words(self) -> (&'static str, [&'static str; 2]) {
         match self {
             Self::RefusesNodes => ("refuses-nodes", ["refuses the nodes", "refuse the nodes"]),
-            Self::PrimarySilent => (
-                "primary-silent",
-                ["has a primary that does not reply", "have primaries that do not reply"],
-            ),
-            Self::PrimaryLoading => (
-                "primary-loading",
-                ["has a primary that is loading", "have primaries that are loading"],
-            ),
-            Self::WritesToReplica => (
-                "writes-to-replica",
-                ["is a replica that receives writes", "are replicas that receive writes"],
-            ),
-            Self::IgnoredPassword => (
-                "password-ignored",
-                ["ignores its requirepass", "ignore their requirepass"],
-            ),
-            Self::CannotRejoin => (
-                "cannot-rejoin",
-                ["lacks the right masterauth", "lack the right masterauth"],
-            ),
+            Self::PrimarySilent => {
+                ("primary-silent", ["has a primary that does not reply", "have primaries that do not reply"])
+            }
+            Self::PrimaryLoading => {
+                ("primary-loading", ["has a primary that is loading", "have primaries that are loading"])
+            }
+            Self::WritesToReplica => {
+                ("writes-to-replica", ["is a replica that receives writes", "are replicas that receive writes"])
+            }
+            Self::IgnoredPassword => ("password-ignored", ["ignores its requirepass", "ignore their requirepass"]),
+            Self::CannotRejoin => ("cannot-rejoin", ["lacks the right masterauth", "lack the right masterauth"]),
             Self::ReplicaStuck => ("replica-stuck", ["cannot sync", "cannot sync"]),
             Self::WouldRefuseWrites => (
                 "would-refuse-writes",
-                [
-                    "would refuse writes after a failover",
-                    "would refuse writes after a failover",
-                ],
+                ["would refuse writes after a failover", "would refuse writes after a failover"],
             ),
             Self::WouldRefuseClients => ("would-refuse-clients", ["would fail clients after a failover"; 2]),
-            Self::SuccessorDiffers => (
-                "successor-differs",
-                ["differs from its primary", "differ from their primaries"],
-            ),
-            Self::UnknownReplica => (
-                "unknown-replica",
-                [
-                    "has a replica that is not monitored",
-                    "have replicas that are not monitored",
-                ],
-            ),
+            Self::SuccessorDiffers => {
+                ("successor-differs", ["differs from its primary", "differ from their primaries"])
+            }
+            Self::UnknownReplica => {
+                ("unknown-replica", ["has a replica that is not monitored", "have replicas that are not monitored"])
+            }
             Self::SecondMaster => ("second-master", ["is a second master", "are second masters"]),
-            Self::Unmanaged => (
-                "unmanaged",
-                [
-                    "has nothing that would fail it over",
-                    "have nothing that would fail them over",
-                ],
-            ),
-            Self::UnsavedRole => (
-                "unsaved-role",
-                ["could not save its role", "could not save their roles"],
-            ),
-            Self::LoopbackAddress => (
-                "loopback-address",
-                ["is known by a loopback address", "are known by loopback addresses"],
-            ),
-            Self::NoOutsideAddress => (
-                "no-outside-address",
-                ["has no outside address", "have no outside address"],
-            ),
+            Self::Unmanaged => {
+                ("unmanaged", ["has nothing that would fail it over", "have nothing that would fail them over"])
+            }
+            Self::UnsavedRole => ("unsaved-role", ["could not save its role", "could not save their roles"]),
+            Self::LoopbackAddress => {
+                ("loopback-address", ["is known by a loopback address", "are known by loopback addresses"])
+            }
+            Self::NoOutsideAddress => ("no-outside-address", ["has no outside address", "have no outside address"]),
             Self::MissingUsers => (
                 "missing-users",
-                [
-                    "has a replica that lacks users or rights",
-                    "have replicas that lack users or rights",
-                ],
+                ["has a replica that lacks users or rights", "have replicas that lack users or rights"],
             ),
         }
     }
@@ -138,13 +107,7 @@ impl<'a> Incident<'a> {
         let name = &group.name;
         let mut found = Vec::new();
         let mut add = |kind: IncidentKind, instance: Option<Address>, text: String| {
-            found.push(Self {
-                kind,
-                group: name,
-                instance,
-                text,
-                topic: "",
-            });
+            found.push(Self { kind, group: name, instance, text, topic: "" });
         };
         let setups = disputes::setups(sources, group);
         let faults = SetupFault::of_access(group, seen, &setups);
@@ -209,17 +172,9 @@ impl<'a> Incident<'a> {
             add(IncidentKind::UnknownReplica, None, text);
         }
         if !group.config.outside.is_empty() {
-            for address in group
-                .members
-                .keys()
-                .filter(|address| group.outside_address(**address).is_none())
-            {
+            for address in group.members.keys().filter(|address| group.outside_address(**address).is_none()) {
                 let is_needed = *address == group.primary || group.successors().any(|other| other == *address);
-                let kind = if is_needed {
-                    IncidentKind::NoOutsideAddress
-                } else {
-                    IncidentKind::SuccessorDiffers
-                };
+                let kind = if is_needed { IncidentKind::NoOutsideAddress } else { IncidentKind::SuccessorDiffers };
                 let setting = format!("outside-addresses={address}=HOST:PORT");
                 let text = format!(
                     "of {name} has no outside address, so clients outside cannot reach it: cfgserver group set {} {}",
@@ -265,21 +220,12 @@ impl<'a> Incident<'a> {
             add(IncidentKind::LoopbackAddress, Some(address), text);
         }
         let differences = successors::compare(group, seen, &setups);
-        found.extend(
-            differences
-                .into_iter()
-                .map(|difference| Self::of_difference(name, difference)),
-        );
+        found.extend(differences.into_iter().map(|difference| Self::of_difference(name, difference)));
         found
     }
 
     fn of_difference(group: &'a GroupName, difference: Difference) -> Self {
-        let Difference {
-            successor,
-            topic,
-            harm,
-            text,
-        } = difference;
+        let Difference { successor, topic, harm, text } = difference;
         let kind = match harm {
             Some(Harm::RefusesWrites) => IncidentKind::WouldRefuseWrites,
             Some(Harm::RefusesClients) => IncidentKind::WouldRefuseClients,
@@ -292,18 +238,11 @@ impl<'a> Incident<'a> {
         } else {
             (Some(successor), format!("of {group} {text}"))
         };
-        Self {
-            kind,
-            group,
-            instance,
-            text,
-            topic,
-        }
+        Self { kind, group, instance, text, topic }
     }
 
     fn subject(&self) -> String {
-        self.instance
-            .map_or_else(|| self.group.to_string(), |address| address.to_string())
+        self.instance.map_or_else(|| self.group.to_string(), |address| address.to_string())
     }
 }
 
@@ -318,18 +257,13 @@ fn has_restarted_as_master(sources: &StatusInput<'_>, group: &Group, address: Ad
     if group.config.rewrites_config || group.failover.is_some() || is_downtime_expected(sources, address.ip) {
         return false;
     }
-    sighting
-        .last_info
-        .as_ref()
-        .is_some_and(|info| info.role == Role::Primary)
+    sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Primary)
 }
 
 /// Describes a replica that the group needs, but that is no member because it announces a host name.
 fn unknown_replica(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<String> {
     let listed = &seen.get(&group.primary)?.last_info.as_ref()?.named_replicas;
-    let replica = listed
-        .iter()
-        .find(|line| group.member_named(&line.host, line.port).is_none())?;
+    let replica = listed.iter().find(|line| group.member_named(&line.host, line.port).is_none())?;
     if has_successor(sources, group, seen) {
         return None;
     }
@@ -354,14 +288,8 @@ fn is_unmanaged(sources: &StatusInput<'_>, group: &Group) -> bool {
         let since = own.watched_since.max(own.continuity.ready_at).max(own.role_since);
         own.verdict == Verdict::Up && sources.now.since(since) >= SENTINELS_FOUND_MS
     });
-    let refused = sources
-        .sightings
-        .refused(group)
-        .remove(&group.primary)
-        .unwrap_or_default();
-    let is_blind = refused
-        .iter()
-        .any(|command| RequiredCommand::FOR_SENTINELS.contains(command));
+    let refused = sources.sightings.refused(group).remove(&group.primary).unwrap_or_default();
+    let is_blind = refused.iter().any(|command| RequiredCommand::FOR_SENTINELS.contains(command));
     has_looked && !is_blind && sources.sightings.foreign_sentinels(group.id, sources.now).is_empty()
 }
 
@@ -386,15 +314,8 @@ pub(super) fn summarize(incidents: &[&Incident<'_>]) -> Option<Finding> {
         first.text.clone()
     } else {
         let colon = if first.instance.is_some() { "" } else { ":" };
-        let each: Vec<String> = examples
-            .values()
-            .map(|one| format!("{}{colon} {}", one.subject(), one.text))
-            .collect();
-        format!(
-            "{}. For example, {}",
-            verbs[usize::from(subjects.len() > 1)],
-            each.join(". And ")
-        )
+        let each: Vec<String> = examples.values().map(|one| format!("{}{colon} {}", one.subject(), one.text)).collect();
+        format!("{}. For example, {}", verbs[usize::from(subjects.len() > 1)], each.join(". And "))
     };
     let brief = |number| count_with_verb(number, noun, verbs);
     finding(kind, noun, subjects.iter(), text, brief)

@@ -32,11 +32,7 @@ fn finding(row: &JoinedRow, kind: &str, text: String, brief: &str) -> Finding {
         kind: kind.to_owned(),
         what: format!("joined {}", row.name),
         text,
-        brief: if brief.is_empty() {
-            String::new()
-        } else {
-            format!("joined {} {brief}", row.name)
-        },
+        brief: if brief.is_empty() { String::new() } else { format!("joined {} {brief}", row.name) },
         count: 1,
         names: vec![row.name.clone()],
     }
@@ -64,10 +60,7 @@ fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         found.push(finding(row, "joined-stopped", row.why_stopped(), "is blocked"));
     }
     if report.behind_ms > BEHIND_MS_MAX {
-        let text = format!(
-            "replication to the other region lags by {}",
-            format_duration(report.behind_ms)
-        );
+        let text = format!("replication to the other region lags by {}", format_duration(report.behind_ms));
         found.push(finding(row, "joined-behind", text, "is lagging"));
     }
     if report.sync.repeated > 0 {
@@ -126,38 +119,18 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         );
         found.push(finding(row, "joined-filling", text, ""));
     }
-    let lost: u64 = report
-        .lost
-        .iter()
-        .filter(|lost| is_recent(lost.at, now))
-        .map(|lost| lost.writes)
-        .sum();
+    let lost: u64 = report.lost.iter().filter(|lost| is_recent(lost.at, now)).map(|lost| lost.writes).sum();
     if lost > 0 {
-        let text = format!(
-            "{} lost in conflicts with the other region: cfgserver lost",
-            count(lost, "write")
-        );
+        let text = format!("{} lost in conflicts with the other region: cfgserver lost", count(lost, "write"));
         found.push(finding(row, "joined-outdated", text, ""));
     }
-    for unknown in report
-        .lost
-        .iter()
-        .filter(|lost| lost.is_unknown && is_recent(lost.at, now))
-    {
-        let text = format!(
-            "{} may have lost writes before they were replicated: cfgserver lost",
-            unknown.group
-        );
+    for unknown in report.lost.iter().filter(|lost| lost.is_unknown && is_recent(lost.at, now)) {
+        let text = format!("{} may have lost writes before they were replicated: cfgserver lost", unknown.group);
         found.push(finding(row, "joined-outdated", text, ""));
     }
     if !report.unfit.is_empty() {
         let names = Vec::from_iter(report.unfit.keys().map(String::as_str)).join(", ");
-        found.push(finding(
-            row,
-            "joined-unfit",
-            format!("unsupported writes are not relayed: {names}"),
-            "",
-        ));
+        found.push(finding(row, "joined-unfit", format!("unsupported writes are not relayed: {names}"), ""));
     }
     found
 }
@@ -171,64 +144,27 @@ mod tests {
 
     fn kinds(report: &str) -> String {
         let mut keeper = KeeperReport::new("10.9.0.5:6390".parse().unwrap());
-        keeper
-            .joined
-            .insert("carts".to_owned(), serde_json::from_str(report).unwrap());
-        let row = JoinedRow {
-            name: "carts".to_owned(),
-            pairs: 2,
-            ..JoinedRow::default()
-        };
-        let mut status = FleetStatus {
-            joined: vec![row],
-            ..FleetStatus::default()
-        };
+        keeper.joined.insert("carts".to_owned(), serde_json::from_str(report).unwrap());
+        let row = JoinedRow { name: "carts".to_owned(), pairs: 2, ..JoinedRow::default() };
+        let mut status = FleetStatus { joined: vec![row], ..FleetStatus::default() };
         status.source.time_ms = Timestamp(SHOWN_MS + 10);
-        status.add_keepers(&[KeeperRow {
-            report: keeper,
-            silent_ms: None,
-        }]);
+        status.add_keepers(&[KeeperRow { report: keeper, silent_ms: None }]);
         assert!(!serde_json::to_string(&status).unwrap().contains("secret"));
-        Vec::from_iter(
-            status
-                .problems
-                .iter()
-                .chain(&status.notes)
-                .map(|found| &found.kind[7..]),
-        )
-        .join(" ")
+        Vec::from_iter(status.problems.iter().chain(&status.notes).map(|found| &found.kind[7..])).join(" ")
     }
 
     #[test]
     fn reports_of_relays_become_problems_and_notes() {
         for (report, expected) in [
-            (
-                r#"{"running":1,"starting":1,"unsettled":5,"behind-ms":900,"recent":[{"key":"secret"}]}"#,
-                "",
-            ),
+            (r#"{"running":1,"starting":1,"unsettled":5,"behind-ms":900,"recent":[{"key":"secret"}]}"#, ""),
             (r#"{"running":1}"#, "stopped"),
-            (
-                r#"{"running":2,"wrong-clock":[60000,{"ip":"10.1.0.1","port":6401}]}"#,
-                "clock",
-            ),
+            (r#"{"running":2,"wrong-clock":[60000,{"ip":"10.1.0.1","port":6401}]}"#, "clock"),
             (r#"{"running":2,"faults":{"s1":"OOM"}}"#, "stopped"),
             (r#"{"running":1,"failing":1,"undecided":["s2"]}"#, "undecided"),
-            (
-                r#"{"running":2,"behind-ms":11000,"held":1,"filling":1}"#,
-                "behind unsettled filling",
-            ),
-            (
-                r#"{"running":2,"defects":1,"differing":[{"at":20,"key":"secret"}]}"#,
-                "differs",
-            ),
-            (
-                r#"{"running":2,"defects":1,"differing":[{"at":5}],"lost":[{"writes":1,"at":5}]}"#,
-                "",
-            ),
-            (
-                r#"{"running":2,"lost":[{"writes":1,"at":20}],"unfit":{"FUNCTION":1}}"#,
-                "outdated unfit",
-            ),
+            (r#"{"running":2,"behind-ms":11000,"held":1,"filling":1}"#, "behind unsettled filling"),
+            (r#"{"running":2,"defects":1,"differing":[{"at":20,"key":"secret"}]}"#, "differs"),
+            (r#"{"running":2,"defects":1,"differing":[{"at":5}],"lost":[{"writes":1,"at":5}]}"#, ""),
+            (r#"{"running":2,"lost":[{"writes":1,"at":20}],"unfit":{"FUNCTION":1}}"#, "outdated unfit"),
         ] {
             assert_eq!(kinds(report), expected, "{report}");
         }
@@ -237,24 +173,14 @@ mod tests {
     #[test]
     fn keepers_whose_clocks_differ_are_named() {
         let keeper = |address: &str, ms| KeeperRow {
-            report: KeeperReport {
-                time: Some(Timestamp(ms)),
-                ..KeeperReport::new(address.parse().unwrap())
-            },
+            report: KeeperReport { time: Some(Timestamp(ms)), ..KeeperReport::new(address.parse().unwrap()) },
             silent_ms: None,
         };
         let text = |ms| {
-            wrong_clock(
-                &JoinedRow::default(),
-                &[keeper("10.1.0.5:1", ms), keeper("10.9.0.5:1", 1_000)],
-            )
-            .map(|found| found.text)
+            wrong_clock(&JoinedRow::default(), &[keeper("10.1.0.5:1", ms), keeper("10.9.0.5:1", 1_000)])
+                .map(|found| found.text)
         };
         assert_eq!(text(3_000), None);
-        assert!(
-            text(31_000)
-                .unwrap()
-                .starts_with("the clock of keeper 10.1.0.5:1 is 30 s ahead of keeper 10.9.0.5:1")
-        );
+        assert!(text(31_000).unwrap().starts_with("the clock of keeper 10.1.0.5:1 is 30 s ahead of keeper 10.9.0.5:1"));
     }
 }

@@ -29,12 +29,7 @@ pub(super) fn assess(
     let selection = look(sources, group, seen, select);
     let health = match health(sources, group, seen, || selection.chosen.is_some()) {
         // A node that has just started has not probed the replicas yet, so it must not report them as unhealthy.
-        GroupHealth::OneCopy
-            if selection
-                .ineligible
-                .values()
-                .any(|unfit| *unfit == Ineligible::NotProbed) =>
-        {
+        GroupHealth::OneCopy if selection.ineligible.values().any(|unfit| *unfit == Ineligible::NotProbed) => {
             GroupHealth::Unknown
         }
         health => health,
@@ -79,10 +74,7 @@ fn look<T>(
     seen: &BTreeMap<Address, Sighting>,
     question: fn(&PlannerInput<'_>, &PlannerState, SelectionPurpose, Instant) -> T,
 ) -> T {
-    let purpose = group
-        .outage
-        .as_ref()
-        .map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
+    let purpose = group.outage.as_ref().map_or(SelectionPurpose::Standby, |_| SelectionPurpose::Outage);
     ask_planner(sources, group, seen, |input, now| {
         question(input, &PlannerState::at_first_sight(input, now), purpose, now)
     })
@@ -173,11 +165,7 @@ fn health(
     if PrimaryTrouble::of(sources, group, seen).is_some() {
         return GroupHealth::Unknown;
     }
-    if can_fail_over() || is_alone_on_purpose(sources.state, group) {
-        GroupHealth::Ok
-    } else {
-        GroupHealth::OneCopy
-    }
+    if can_fail_over() || is_alone_on_purpose(sources.state, group) { GroupHealth::Ok } else { GroupHealth::OneCopy }
 }
 
 /// Whether the group has no replica because the fleet file gives it a single instance.
@@ -193,9 +181,7 @@ fn why_not_replaced(
     selection: &Selection,
 ) -> String {
     let is_down = |address: &Address| seen.get(address).and_then(down_since).is_some();
-    let follows = seen
-        .get(&group.primary)
-        .and_then(|sighting| sighting.last_info.as_ref()?.primary);
+    let follows = seen.get(&group.primary).and_then(|sighting| sighting.last_info.as_ref()?.primary);
     if group.failover.is_none()
         && selection.replicas_with_data == 0
         && let Some(former) = with_former_primary(sources, group)
@@ -253,9 +239,7 @@ fn why_not_replaced(
 fn with_former_primary(sources: &StatusInput<'_>, group: &Group) -> Option<String> {
     let former = sources.state.former_primary(group)?;
     let arguments = shell::operand_with(&group.name, "--allow-old-data");
-    Some(format!(
-        "{former} has the data from when the group was split: cfgserver failover {arguments}"
-    ))
+    Some(format!("{former} has the data from when the group was split: cfgserver failover {arguments}"))
 }
 
 /// Returns advice for a group whose only keys are on replicas that the nodes have never seen in sync, as after a restore from an old
@@ -264,10 +248,7 @@ fn with_unproven_copy(group: &Group, seen: &BTreeMap<Address, Sighting>, selecti
     if selection.replicas_with_data > 0 {
         return None;
     }
-    let unproven = selection
-        .ineligible
-        .iter()
-        .filter(|(_, why)| **why == Ineligible::NeverInSync);
+    let unproven = selection.ineligible.iter().filter(|(_, why)| **why == Ineligible::NeverInSync);
     let infos = unproven.filter_map(|(address, _)| Some((address, seen.get(address)?.last_info.as_deref()?)));
     let with_keys = infos.filter(|(_, info)| info.keys > 0);
     let (address, info) = with_keys.max_by_key(|(_, info)| info.data_offset())?;
@@ -284,9 +265,7 @@ fn replica_reasons(selection: &Selection) -> String {
         return NO_KNOWN_REPLICA.to_owned();
     }
     let named = selection.ineligible.iter().take(NAMED_MAX);
-    let named: Vec<String> = named
-        .map(|(address, unfit)| format!("replica {address} {unfit}"))
-        .collect();
+    let named: Vec<String> = named.map(|(address, unfit)| format!("replica {address} {unfit}")).collect();
     match selection.ineligible.len().saturating_sub(NAMED_MAX) {
         0 => named.join("; "),
         more => format!("{}; and {more} more", named.join("; ")),

@@ -86,11 +86,7 @@ mod tests {
         assert!(status.problems.is_empty());
         let failing = r#"{"a":"10.1.0.1:6379: WRONGPASS","b":"down"}"#;
         status.add_keepers(&[keeper(None, failing), keeper(Some(5_000), "{}")]);
-        let texts: Vec<_> = status
-            .problems
-            .iter()
-            .map(|found| format!("{}: {}", found.kind, found.text))
-            .collect();
+        let texts: Vec<_> = status.problems.iter().map(|found| format!("{}: {}", found.kind, found.text)).collect();
         assert_eq!(
             texts,
             [

@@ -105,13 +105,9 @@ pub(super) fn receives_writes(group: &Group, address: Address, seen: &BTreeMap<A
 /// minute after the network is cut.
 pub(super) fn stalled_ms(group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) -> Option<DurationMs> {
     let replica = seen.get(&address).filter(|replica| replica.trend.is_standing_still)?;
-    let primary = seen
-        .get(&group.primary)
-        .filter(|primary| primary.verdict == Verdict::Up)?;
+    let primary = seen.get(&group.primary).filter(|primary| primary.verdict == Verdict::Up)?;
     let position = replica.last_info.as_ref()?.position()?;
-    let passed_at = primary
-        .offset_history
-        .first_exceeded_at(&position.replid, position.offset)?;
+    let passed_at = primary.offset_history.first_exceeded_at(&position.replid, position.offset)?;
     let behind_ms = replica.last_info_at?.since(passed_at);
     (behind_ms >= STALLED_MS).then_some(behind_ms)
 }
@@ -170,8 +166,5 @@ pub(super) fn replication_lag(
     let bytes = written.saturating_sub(received);
     let since = primary.offset_history.first_exceeded_at(replid, received);
     let ms = at.zip(since).filter(|_| bytes > 0);
-    Some(ReplicationLag {
-        ms: ms.map_or(0, |(at, since)| at.since(since)),
-        bytes,
-    })
+    Some(ReplicationLag { ms: ms.map_or(0, |(at, since)| at.since(since)), bytes })
 }

@@ -106,15 +106,7 @@ impl LoadHistory {
     /// unless all servers set one.
     pub fn fullest_percent(&self, state: &State, pool: &Pool) -> Option<u64> {
         let servers = self.servers(state, pool);
-        Some(
-            servers
-                .first()
-                .filter(|_| have_limits(&servers))?
-                .curve
-                .now
-                .memory
-                .percent(),
-        )
+        Some(servers.first().filter(|_| have_limits(&servers))?.curve.now.memory.percent())
     }
 
     /// Describes a pool's memory imbalance, such as `s3 is at 78 %, the others at 52 %`; empty if
@@ -174,8 +166,5 @@ struct Server<'a> {
 }
 
 fn have_limits(servers: &[Server<'_>]) -> bool {
-    Load::sum(servers.iter().map(|server| server.curve.now))
-        .memory
-        .memory_limit
-        > 0
+    Load::sum(servers.iter().map(|server| server.curve.now)).memory.memory_limit > 0
 }

@@ -140,10 +140,6 @@ impl MapCache {
         has_changed |= self.places.set(&cells::places(sources.state), next);
         has_changed |= self.moves.set(&moves::moves(sources), next);
         self.version += u64::from(has_changed);
-        self.made = Some(MapBuildStamp {
-            at: sources.now,
-            revision: sources.state.revision(),
-            verdicts,
-        });
+        self.made = Some(MapBuildStamp { at: sources.now, revision: sources.state.revision(), verdicts });
     }
 }

@@ -24,16 +24,9 @@ pub(super) fn is_drained(sources: &StatusInput<'_>, node: &Node) -> bool {
 /// Reports unreachable nodes, except those on drained hosts.
 pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Finding> {
     let down: Vec<&NodeRow> = nodes.iter().filter(|node| node.down).collect();
-    let voters = sources
-        .state
-        .nodes()
-        .iter()
-        .filter(|(_, node)| node.role == NodeRole::Voter);
+    let voters = sources.state.nodes().iter().filter(|(_, node)| node.role == NodeRole::Voter);
     let voters: Vec<_> = voters.map(|(id, _)| *id).collect();
-    let up = voters
-        .iter()
-        .filter(|id| !down.iter().any(|node| node.id == **id))
-        .count();
+    let up = voters.iter().filter(|id| !down.iter().any(|node| node.id == **id)).count();
     // Raft needs a majority of all voters, including those that are down.
     let spare = match up.checked_sub(voters.len() / 2 + 1) {
         None => "failover is impossible without a majority (if they are lost: cfgserver recover --help)".to_owned(),
@@ -43,14 +36,9 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
     let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
     let text = match down.as_slice() {
         [node] => {
-            let silent = node
-                .contact_ms
-                .map(|ms| format!("unreachable for {}", format_duration(ms)));
+            let silent = node.contact_ms.map(|ms| format!("unreachable for {}", format_duration(ms)));
             let silent = silent.unwrap_or_else(|| "has never been reached".to_owned());
-            format!(
-                "{} {silent}; {spare}. Start it, or: cfgserver node replace {}",
-                node.address, node.id
-            )
+            format!("{} {silent}; {spare}. Start it, or: cfgserver node replace {}", node.address, node.id)
         }
         _ => format!("are down; {spare}. Start them, or: cfgserver node replace ID"),
     };
@@ -82,9 +70,7 @@ pub(super) fn failover_obstacle(sources: &StatusInput<'_>, group: &Group) -> Opt
 pub(super) fn unprotected(sources: &StatusInput<'_>) -> Option<Finding> {
     let node = sources.node;
     let others = node.peers.iter().filter_map(|peer| Some((peer.id, peer.protected?)));
-    let all = others
-        .chain(node.ready.then_some((node.id, node.protected)))
-        .collect::<BTreeMap<_, _>>();
+    let all = others.chain(node.ready.then_some((node.id, node.protected))).collect::<BTreeMap<_, _>>();
     let open: Vec<NodeId> = all.iter().filter(|(_, on)| !**on).map(|(id, _)| *id).collect();
     if open.len() == all.len() {
         return None;
@@ -102,21 +88,10 @@ pub(super) fn without_outside_address(sources: &StatusInput<'_>) -> Option<Findi
         return None;
     }
     let known = &state.header().shared.outside;
-    let lacking: Vec<NodeId> = state
-        .nodes()
-        .keys()
-        .copied()
-        .filter(|id| !known.contains_key(id))
-        .collect();
+    let lacking: Vec<NodeId> = state.nodes().keys().copied().filter(|id| !known.contains_key(id)).collect();
     let text = "cannot be found by clients outside: give each node outside-listen, and an outside-address of its own";
     let brief = |number| format!("{} no outside address", count_have(number, "node"));
-    finding(
-        "no-outside-node-address",
-        "node",
-        lacking.iter(),
-        text.to_owned(),
-        brief,
-    )
+    finding("no-outside-node-address", "node", lacking.iter(), text.to_owned(), brief)
 }
 
 /// Whether the disk of this node has too little free space.
@@ -130,11 +105,7 @@ pub(super) fn without_space(sources: &StatusInput<'_>) -> Option<Finding> {
     // Nodes of older releases report only a full disk (`lacks_room`), not a nearly full one.
     let is_short = |peer: &&PeerStatus| peer.lacks_room || peer.complaints.little_space;
     let others = node.peers.iter().filter(is_short).map(|peer| peer.id);
-    let full: Vec<NodeId> = is_short_of_space(node)
-        .then_some(node.id)
-        .into_iter()
-        .chain(others)
-        .collect();
+    let full: Vec<NodeId> = is_short_of_space(node).then_some(node.id).into_iter().chain(others).collect();
     let free = node.disk_free.filter(|_| full == [node.id]);
     let free = free.map_or_else(String::new, |bytes| format!(" ({} MiB free)", bytes / MIB));
     let text = match full.len() {
@@ -147,11 +118,8 @@ pub(super) fn without_space(sources: &StatusInput<'_>) -> Option<Finding> {
 
 /// Returns informational findings about the nodes.
 pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
-    let away: Vec<String> = nodes
-        .iter()
-        .filter(|node| node.down && node.drained)
-        .map(|node| node.id.to_string())
-        .collect();
+    let away: Vec<String> =
+        nodes.iter().filter(|node| node.down && node.drained).map(|node| node.id.to_string()).collect();
     let mut notes = Vec::new();
     if !away.is_empty() {
         let text = match away.as_slice() {
@@ -160,11 +128,7 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
         };
         notes.push(note("node-away", "drain", text, &[]));
     }
-    let voters = sources
-        .state
-        .nodes()
-        .values()
-        .filter(|node| node.role == NodeRole::Voter);
+    let voters = sources.state.nodes().values().filter(|node| node.role == NodeRole::Voter);
     if voters.count() == 2 {
         let text = "two nodes cannot fail over while either is down. Add a third: cfgserver node add HOST".to_owned();
         notes.push(note("two-nodes", "note", text, &[]));
@@ -173,10 +137,8 @@ pub(super) fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding
     notes.extend(certificates::of_node(sources, certificates::SOON));
     if let Some(since) = sources.node.stalled_since {
         let stalled = format_duration(sources.now.since(since));
-        let text = format!(
-            "node {} stalled {stalled} ago and has suspended failure detection for now",
-            sources.node.id
-        );
+        let text =
+            format!("node {} stalled {stalled} ago and has suspended failure detection for now", sources.node.id);
         notes.push(note("stalled", "note", text, &[]));
     }
     notes
@@ -187,28 +149,16 @@ pub(super) fn complaints(sources: &StatusInput<'_>) -> Vec<Finding> {
     let node = sources.node;
     let others = node.peers.iter().filter(|peer| !peer.down);
     // This node's own certificates are reported below, in more detail.
-    let own = NodeWarnings {
-        certificate: false,
-        ..node.complaints
-    };
-    let all: BTreeMap<NodeId, NodeWarnings> = others
-        .map(|peer| (peer.id, peer.complaints))
-        .chain([(node.id, own)])
-        .collect();
+    let own = NodeWarnings { certificate: false, ..node.complaints };
+    let all: BTreeMap<NodeId, NodeWarnings> =
+        others.map(|peer| (peer.id, peer.complaints)).chain([(node.id, own)]).collect();
     let found = COMPLAINT_RULES.iter().filter_map(|(kind, is_told, more, verbs)| {
-        let nodes: Vec<NodeId> = all
-            .iter()
-            .filter(|(_, told)| is_told(told))
-            .map(|(id, _)| *id)
-            .collect();
+        let nodes: Vec<NodeId> = all.iter().filter(|(_, told)| is_told(told)).map(|(id, _)| *id).collect();
         let verb = verbs[usize::from(nodes.len() > 1)];
         let brief = |number| count_with_verb(number, "node", *verbs);
         finding(kind, "node", nodes.iter(), format!("{verb}{more}"), brief)
     });
-    found
-        .chain(taken_http_port(&all))
-        .chain(certificates::of_node(sources, certificates::URGENT))
-        .collect()
+    found.chain(taken_http_port(&all)).chain(certificates::of_node(sources, certificates::URGENT)).collect()
 }
 
 fn taken_http_port(all: &BTreeMap<NodeId, NodeWarnings>) -> Option<Finding> {
@@ -237,26 +187,13 @@ const COMPLAINT_RULES: [ComplaintRule; 8] = [
         ": it cannot reconfigure instances, commit changes, or be reached. Check the nodes' disks and addresses, or restart it",
         ["leads but cannot fail over", "lead but cannot fail over"],
     ),
-    (
-        "node-not-ready",
-        |told| told.not_ready,
-        "",
-        ["is not answering lookups", "are not answering lookups"],
-    ),
-    (
-        "stalled",
-        |told| told.stalls,
-        " repeatedly: not enough CPU, or a slow disk",
-        ["stalls", "stall"],
-    ),
+    ("node-not-ready", |told| told.not_ready, "", ["is not answering lookups", "are not answering lookups"]),
+    ("stalled", |told| told.stalls, " repeatedly: not enough CPU, or a slow disk", ["stalls", "stall"]),
     (
         "many-clients",
         |told| told.many_clients,
         ", beyond which connections are refused: see CLIENT LIST, or raise connections-max",
-        [
-            "is at or near the connection limit",
-            "are at or near the connection limit",
-        ],
+        ["is at or near the connection limit", "are at or near the connection limit"],
     ),
     (
         "slow-subscribers",
@@ -268,10 +205,7 @@ const COMPLAINT_RULES: [ComplaintRule; 8] = [
         "logins-denied",
         |told| told.denied_logins,
         " recently: ACL LOG",
-        [
-            "has had many authentication failures",
-            "have had many authentication failures",
-        ],
+        ["has had many authentication failures", "have had many authentication failures"],
     ),
     (
         "certificate",
@@ -287,12 +221,7 @@ fn versions(nodes: &[NodeRow]) -> Option<Finding> {
     for node in nodes.iter().filter(|node| !node.version.is_empty()) {
         versions.entry(&node.version).or_default().push(node.id.to_string());
     }
-    let each = versions
-        .iter()
-        .map(|(version, ids)| format!("{version} on {}", ids.join(", ")));
-    let text = format!(
-        "the nodes run different versions: {}",
-        each.collect::<Vec<_>>().join("; ")
-    );
+    let each = versions.iter().map(|(version, ids)| format!("{version} on {}", ids.join(", ")));
+    let text = format!("the nodes run different versions: {}", each.collect::<Vec<_>>().join("; "));
     (versions.len() > 1).then(|| note("versions", "upgrade", text, &[]))
 }

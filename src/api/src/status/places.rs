@@ -63,12 +63,7 @@ impl<'a> ColocationScan<'a> {
             _ => return,
         };
         if instances > 1 {
-            self.rows.push(ColocatedGroupRow {
-                group: group.name.to_string(),
-                host,
-                zone: zone.to_owned(),
-                instances,
-            });
+            self.rows.push(ColocatedGroupRow { group: group.name.to_string(), host, zone: zone.to_owned(), instances });
         }
     }
 
@@ -103,17 +98,11 @@ pub(super) fn notes(rows: &[ColocatedGroupRow]) -> Vec<Finding> {
         let text = match rows.as_slice() {
             [] => return None,
             [row] => format!("{}: all instances {place} ({})", row.group, its(row)),
-            several => format!(
-                "{} groups: all instances {place}: cfgserver status one-place",
-                several.len()
-            ),
+            several => format!("{} groups: all instances {place}: cfgserver status one-place", several.len()),
         };
         let count = rows.len() as u64;
         // The note needs no group names: the status lists them in separate rows.
-        Some(Finding {
-            count,
-            ..note(kind, "note", text, &[])
-        })
+        Some(Finding { count, ..note(kind, "note", text, &[]) })
     };
     let on_host = line("one-host", on_host, "on one host", |row| &row.host);
     let in_zone = line("one-zone", in_zone, "in one zone", |row| &row.zone);
@@ -138,10 +127,7 @@ mod tests {
             zones: BTreeMap::from([zone("a", "10.0.0.0/31"), zone("b", "10.0.0.2/31")]),
             ..AppliedFile::default()
         };
-        let change = Box::new(FleetChange {
-            file: Some(file),
-            ..FleetChange::default()
-        });
+        let change = Box::new(FleetChange { file: Some(file), ..FleetChange::default() });
         let mut state = State::default();
         apply(&mut state, &Entry::new(Command::ApplyFleet { change }, Timestamp(1)));
         state
@@ -166,24 +152,13 @@ mod tests {
         let [here, there, near] = ADDRESSES;
         let beside = Address { port: 6380, ..here };
         let apart: (&str, &[Address]) = ("apart", &[here, there]);
-        let (groups, texts) = found(&[
-            apart,
-            ("zone", &[there, near]),
-            ("host", &[here, beside]),
-            ("one", &[near]),
-        ]);
+        let (groups, texts) = found(&[apart, ("zone", &[there, near]), ("host", &[here, beside]), ("one", &[near])]);
         assert_eq!(groups, ["host", "zone"]);
-        let expected = [
-            "host: all instances on one host (10.0.0.1)",
-            "zone: all instances in one zone (b)",
-        ];
+        let expected = ["host: all instances on one host (10.0.0.1)", "zone: all instances in one zone (b)"];
         assert_eq!(texts, expected);
         let (groups, texts) = found(&[apart, ("x", &[there, near]), ("y", &[there, near])]);
         assert_eq!(groups, ["x", "y"]);
-        assert_eq!(
-            texts,
-            ["2 groups: all instances in one zone: cfgserver status one-place"]
-        );
+        assert_eq!(texts, ["2 groups: all instances in one zone: cfgserver status one-place"]);
     }
 
     #[test]

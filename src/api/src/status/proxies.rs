@@ -125,11 +125,7 @@ impl ProxyRow {
     /// Whether the proxy is overdue in picking up a change. One that is waiting for its turn to
     /// restart is exempt, since it still tracks failovers.
     fn is_late(&self) -> bool {
-        let limit_ms = if self.silent_ms >= self.behind_ms() {
-            UNREPORTED_MS_MAX
-        } else {
-            BEHIND_MS_MAX
-        };
+        let limit_ms = if self.silent_ms >= self.behind_ms() { UNREPORTED_MS_MAX } else { BEHIND_MS_MAX };
         !self.fails() && self.state != "waits" && self.behind_ms() > limit_ms && self.later_ring().is_none()
     }
 
@@ -150,22 +146,15 @@ impl FleetStatus {
     /// Adds the proxies to the status, updating the pool rows and findings.
     pub fn add_proxies(&mut self, mut proxies: Vec<ProxyRow>) {
         for pool in &mut self.pools {
-            let pools = proxies
-                .iter()
-                .flat_map(|proxy| proxy.pools.iter().map(move |own| (proxy, own)));
+            let pools = proxies.iter().flat_map(|proxy| proxy.pools.iter().map(move |own| (proxy, own)));
             let own: Vec<_> = pools.filter(|(_, own)| own.name == pool.name).collect();
             let follows = own.iter().filter(|(proxy, own)| own.behind_ms == 0 && !proxy.fails());
             (pool.proxies, pool.proxies_following) = (own.len() as u64, follows.count() as u64);
             pool.requests_per_second = sum(own.iter().map(|(_, own)| *own));
         }
         let busy = requests::too_many(&self.pools);
-        proxies.sort_by_key(|proxy| {
-            (
-                !proxy.fails(),
-                !proxy.is_agent_unreachable(),
-                std::cmp::Reverse(proxy.behind_ms()),
-            )
-        });
+        proxies
+            .sort_by_key(|proxy| (!proxy.fails(), !proxy.is_agent_unreachable(), std::cmp::Reverse(proxy.behind_ms())));
         let (away, present): (Vec<&ProxyRow>, Vec<&ProxyRow>) = proxies.iter().partition(|proxy| self.is_away(proxy));
         let (silent, known): (Vec<&ProxyRow>, Vec<&ProxyRow>) =
             present.into_iter().partition(|proxy| proxy.is_agent_unreachable());
@@ -186,10 +175,7 @@ impl FleetStatus {
         });
         let behind = finding("proxy-behind", &late, text, "outdated");
         let outrunning: Vec<&ProxyRow> = proxies.iter().filter(|proxy| proxy.later_ring().is_some()).collect();
-        let pool = outrunning
-            .first()
-            .and_then(|proxy| proxy.later_ring())
-            .unwrap_or_default();
+        let pool = outrunning.first().and_then(|proxy| proxy.later_ring()).unwrap_or_default();
         let text = format!(
             "{} the ring of pool {pool}, which is newer than the backup: apply the current fleet file (cfgserver apply FILE {})",
             if outrunning.len() == 1 { "keeps" } else { "keep" },
@@ -197,19 +183,12 @@ impl FleetStatus {
         );
         let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
         let silent = finding("proxy-silent", &silent, silent_agents(&silent), "not reporting");
-        let refused = Vec::from_iter(
-            known
-                .iter()
-                .copied()
-                .filter(|proxy| proxy.state == proxies::REFUSED_STATE),
-        );
+        let refused = Vec::from_iter(known.iter().copied().filter(|proxy| proxy.state == proxies::REFUSED_STATE));
         let text =
             "the nodes refuse its agent's reports, which blocks maintenance: set user and password-file in agent.toml";
         let refused = finding("proxy-refused", &refused, text.to_owned(), "not allowed to report");
-        let away = away
-            .iter()
-            .filter(|proxy| proxy.is_agent_unreachable() || proxy.fails() || proxy.is_deaf())
-            .count() as u64;
+        let away =
+            away.iter().filter(|proxy| proxy.is_agent_unreachable() || proxy.fails() || proxy.is_deaf()).count() as u64;
         self.notes.extend((away > 0).then(|| {
             let text = match away {
                 1 => "1 proxy is offline: its host is drained".to_owned(),
@@ -219,21 +198,18 @@ impl FleetStatus {
         }));
         let unrouted = unrouted_finding(&known, "proxy-unrouted", |one| one.fails);
         let untracked = unrouted_finding(&known, "proxy-untracked", |one| !one.fails && !one.group.is_empty());
-        let (deaf, unsubscribed): (Vec<&ProxyRow>, Vec<&ProxyRow>) = known
-            .iter()
-            .filter(|proxy| proxy.unsubscribed)
-            .partition(|proxy| proxy.is_deaf());
+        let (deaf, unsubscribed): (Vec<&ProxyRow>, Vec<&ProxyRow>) =
+            known.iter().filter(|proxy| proxy.unsubscribed).partition(|proxy| proxy.is_deaf());
         let deaf = deaf_finding(&deaf);
         let text =
             "subscribed to no node, so each failover costs a restart. Check that BDRP's -A and -S name a running node";
         let unsubscribed = finding("proxy-unsubscribed", &unsubscribed, text.to_owned(), "not subscribed");
-        self.notes
-            .extend(untracked.into_iter().chain(unsubscribed).map(|found| Finding {
-                what: "note".to_owned(),
-                text: format!("{}: {}", found.what, found.text),
-                brief: String::new(),
-                ..found
-            }));
+        self.notes.extend(untracked.into_iter().chain(unsubscribed).map(|found| Finding {
+            what: "note".to_owned(),
+            text: format!("{}: {}", found.what, found.text),
+            brief: String::new(),
+            ..found
+        }));
         self.add_problems(
             failing
                 .into_iter()
@@ -308,10 +284,7 @@ fn finding(kind: &str, proxies: &[&ProxyRow], text: String, state: &str) -> Opti
     let addresses = || proxies.iter().map(|proxy| &proxy.address);
     let brief = |number| format!("{} {state}", count_are(number, "proxy"));
     let finding = findings::finding(kind, "proxy", addresses(), text, brief)?;
-    Some(Finding {
-        names: addresses().cloned().collect(),
-        ..finding
-    })
+    Some(Finding { names: addresses().cloned().collect(), ..finding })
 }
 
 #[cfg(test)]
@@ -323,12 +296,7 @@ mod tests {
         ProxyRow {
             address: address.to_owned(),
             state: state.to_owned(),
-            pools: vec![ProxyPool {
-                name: "sigma".to_owned(),
-                version: 7,
-                behind_ms,
-                ..ProxyPool::default()
-            }],
+            pools: vec![ProxyPool { name: "sigma".to_owned(), version: 7, behind_ms, ..ProxyPool::default() }],
             ..ProxyRow::default()
         }
     }
@@ -336,10 +304,7 @@ mod tests {
     fn status(proxies: Vec<ProxyRow>) -> FleetStatus {
         let mut status = FleetStatus {
             health: Health::Ok,
-            pools: vec![PoolRow {
-                name: "sigma".to_owned(),
-                ..PoolRow::default()
-            }],
+            pools: vec![PoolRow { name: "sigma".to_owned(), ..PoolRow::default() }],
             ..FleetStatus::default()
         };
         status.add_proxies(proxies);
@@ -348,11 +313,7 @@ mod tests {
 
     #[test]
     fn a_proxy_that_does_not_follow_in_time_needs_attention() {
-        let well = vec![
-            proxy("a", "runs", 0),
-            proxy("b", "connected", 0),
-            proxy("c", "runs", 900),
-        ];
+        let well = vec![proxy("a", "runs", 0), proxy("b", "connected", 0), proxy("c", "runs", 900)];
         let well = status(well);
         assert_eq!((well.health, well.problems.len()), (Health::Ok, 0));
         assert_eq!((well.pools[0].proxies, well.pools[0].proxies_following), (3, 2));
@@ -368,10 +329,7 @@ mod tests {
 
     #[test]
     fn a_bdrp_whose_agent_must_follow_for_it_gets_a_note() {
-        let deaf = ProxyRow {
-            unsubscribed: true,
-            ..proxy("b", "runs", 0)
-        };
+        let deaf = ProxyRow { unsubscribed: true, ..proxy("b", "runs", 0) };
         let status = status(vec![proxy("a", "runs", 0), deaf]);
         assert_eq!((status.health, status.notes.len()), (Health::Ok, 1));
         assert!(status.notes[0].text.starts_with("proxy b: subscribed to no node"));
@@ -380,19 +338,10 @@ mod tests {
     #[test]
     fn a_proxy_that_runs_and_does_not_answer_fails() {
         let status = status(vec![proxy("a", "runs", 0), proxy("b", proxies::HANGS_FLAG, 0)]);
-        assert_eq!(
-            (status.health, status.pools[0].proxies_following),
-            (Health::Degraded, 1)
-        );
+        assert_eq!((status.health, status.pools[0].proxies_following), (Health::Degraded, 1));
         let problem = &status.problems[0];
-        assert_eq!(
-            (problem.kind.as_str(), problem.what.as_str()),
-            ("proxy-fails", "proxy b")
-        );
-        assert_eq!(
-            problem.text,
-            "is running but not responding to clients, according to its agent"
-        );
+        assert_eq!((problem.kind.as_str(), problem.what.as_str()), ("proxy-fails", "proxy b"));
+        assert_eq!(problem.text, "is running but not responding to clients, according to its agent");
     }
 
     #[test]
@@ -405,20 +354,13 @@ mod tests {
         let limited = |requests_limit| {
             let mut status = status(Vec::new());
             status.pools[0].requests_limit = requests_limit;
-            status.add_proxies(vec![
-                sends("a", Some(30_000)),
-                sends("b", None),
-                sends("c", Some(21_000)),
-            ]);
+            status.add_proxies(vec![sends("a", Some(30_000)), sends("b", None), sends("c", Some(21_000))]);
             assert_eq!(status.pools[0].requests_per_second, Some(51_000));
             status.problems
         };
         assert_eq!((limited(0), limited(51_000)), (Vec::new(), Vec::new()));
         let problem = &limited(50_000)[0];
-        assert_eq!(
-            (problem.kind.as_str(), problem.what.as_str()),
-            ("many-requests", "pool sigma")
-        );
+        assert_eq!((problem.kind.as_str(), problem.what.as_str()), ("many-requests", "pool sigma"));
         let text = "receives 51000 requests per second, more than requests-per-second = 50000 in the fleet file";
         assert_eq!(problem.text, text);
         assert_eq!(status(vec![sends("a", None)]).pools[0].requests_per_second, None);
@@ -435,12 +377,7 @@ mod tests {
             }],
             ..FleetStatus::default()
         };
-        let silent = || {
-            vec![ProxyRow {
-                silent_ms: 180_000,
-                ..proxy("10.1.0.7:22121", "runs", 0)
-            }]
-        };
+        let silent = || vec![ProxyRow { silent_ms: 180_000, ..proxy("10.1.0.7:22121", "runs", 0) }];
         let mut away = drained(&["10.1.0.7"]);
         away.add_proxies(silent());
         assert_eq!((away.health, away.problems.len()), (Health::Ok, 0));
@@ -452,40 +389,25 @@ mod tests {
 
     #[test]
     fn a_proxy_is_late_sooner_if_its_agent_has_not_reported_since_the_change() {
-        let is_late = |behind_ms, silent_ms| {
-            ProxyRow {
-                silent_ms,
-                ..proxy("10.0.0.1:1", "runs", behind_ms)
-            }
-            .is_late()
-        };
+        let is_late = |behind_ms, silent_ms| ProxyRow { silent_ms, ..proxy("10.0.0.1:1", "runs", behind_ms) }.is_late();
         assert!(is_late(4_000, 30_000) && is_late(11_000, 100));
         assert!(!is_late(2_000, 30_000) && !is_late(4_000, 100) && !is_late(0, 30_000));
     }
 
     #[test]
     fn a_proxy_whose_agent_is_silent_needs_attention_whatever_was_reported_last() {
-        let silent = |state: &str, silent_ms| ProxyRow {
-            silent_ms,
-            ..proxy("a", state, 120_000)
-        };
+        let silent = |state: &str, silent_ms| ProxyRow { silent_ms, ..proxy("a", state, 120_000) };
         for state in ["runs", "waits", "fails"] {
             let status = status(vec![silent(state, 180_000)]);
             assert_eq!(status.health, Health::Degraded);
-            assert_eq!(
-                (status.problems.len(), status.problems[0].kind.as_str()),
-                (1, "proxy-silent")
-            );
+            assert_eq!((status.problems.len(), status.problems[0].kind.as_str()), (1, "proxy-silent"));
             let text = &status.problems[0].text;
             assert!(
                 text.starts_with("agent unreachable for 3 min") && text.ends_with("cfgserver forget-proxy a"),
                 "{text}"
             );
         }
-        assert_eq!(
-            status(vec![silent("connected", 180_000)]).problems[0].kind,
-            "proxy-behind"
-        );
+        assert_eq!(status(vec![silent("connected", 180_000)]).problems[0].kind, "proxy-behind");
         assert_eq!(status(vec![silent("waits", 60_000)]).problems, []);
     }
 }

@@ -19,10 +19,7 @@ const FAILOVERS_MAX: usize = 200;
 
 /// Reports recently lost writes and aborted switches. `groups` are the unhealthy groups.
 pub(super) fn problems(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Finding> {
-    [lost_writes(sources), given_up(sources, groups)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [lost_writes(sources), given_up(sources, groups)].into_iter().flatten().collect()
 }
 
 /// Returns the groups whose last switch was a recent failover, the latest first.
@@ -62,17 +59,13 @@ fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
         _ => "lost writes when their primaries changed: cfgserver lost".to_owned(),
     };
     let names = recent.iter().map(|(name, ..)| name);
-    finding("lost-writes", "group", names, text, |number| {
-        format!("{} lost writes", count_have(number, "group"))
-    })
+    finding("lost-writes", "group", names, text, |number| format!("{} lost writes", count_have(number, "group")))
 }
 
 /// Reports recently aborted switches. Groups that still have no primary are omitted, since they
 /// have their own finding.
 fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
-    let down = groups
-        .iter()
-        .filter(|row| row.condition.health == GroupHealth::NoPrimary);
+    let down = groups.iter().filter(|row| row.condition.health == GroupHealth::NoPrimary);
     let down: BTreeSet<&str> = down.map(|row| row.name.as_str()).collect();
     let records = sources.state.history().before(Revision::MAX);
     let recent = records.map_while(|(_, record)| Some((record, ago(sources, record.at)?)));
@@ -85,18 +78,11 @@ fn given_up(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Option<Finding> {
     let names: BTreeSet<&GroupName> = failed.filter(is_meant).collect();
     let text = match names.first() {
         Some(name) if names.len() == 1 => {
-            format!(
-                "a failover or switchover was aborted recently: cfgserver history {}",
-                shell::operand(name)
-            )
+            format!("a failover or switchover was aborted recently: cfgserver history {}", shell::operand(name))
         }
         _ => "failovers or switchovers were aborted recently: cfgserver history".to_owned(),
     };
     finding("given-up", "group", names.iter(), text, |number| {
-        count_with_verb(
-            number,
-            "group",
-            ["had an aborted primary change", "had aborted primary changes"],
-        )
+        count_with_verb(number, "group", ["had an aborted primary change", "had aborted primary changes"])
     })
 }

@@ -114,22 +114,10 @@ impl RedisClusterStatus {
         let is_seen = picture.is_some();
         let picture = picture.unwrap_or_default();
         let (state, times) = (sources.state, sources.times);
-        let input = ClusterInput {
-            state,
-            cluster,
-            snapshot: &picture,
-            times,
-        };
-        let (problems, notes) = if is_seen {
-            findings::collect_findings(sources, &input)
-        } else {
-            Default::default()
-        };
+        let input = ClusterInput { state, cluster, snapshot: &picture, times };
+        let (problems, notes) = if is_seen { findings::collect_findings(sources, &input) } else { Default::default() };
         let zones = Zones::of(state);
-        let rows = picture
-            .nodes
-            .iter()
-            .map(|(id, node)| node_row(&picture, id, node, zones));
+        let rows = picture.nodes.iter().map(|(id, node)| node_row(&picture, id, node, zones));
         let mut instances: Vec<ClusterNodeRow> = rows.collect();
         instances.sort_by(|one, other| {
             let key = |row: &ClusterNodeRow| (row.shard.is_none(), row.shard, !row.is_primary);
@@ -152,12 +140,7 @@ impl RedisClusterStatus {
             notes,
             instances,
             spares: spares.collect(),
-            halted: cluster
-                .work
-                .halted
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            halted: cluster.work.halted.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     }
 }
@@ -166,11 +149,7 @@ fn memory_of(node: &ObservedClusterNode) -> MemoryUse {
     let memory = node.info().map(|info| info.memory).unwrap_or_default();
     MemoryUse {
         memory_used: memory.used,
-        memory_limit: if memory.limit == 0 {
-            memory.installed
-        } else {
-            memory.limit
-        },
+        memory_limit: if memory.limit == 0 { memory.installed } else { memory.limit },
     }
 }
 
@@ -204,19 +183,13 @@ fn node_row(
         keys: node.info().map(|info| info.keys),
         notable: picture.notable.get(id).copied().unwrap_or_default(),
         memory: memory_of(node),
-        version: node
-            .last
-            .as_ref()
-            .map(|last| last.instance_info.release.label())
-            .unwrap_or_default(),
+        version: node.last.as_ref().map(|last| last.instance_info.release.label()).unwrap_or_default(),
     }
 }
 
 fn summary(input: &ClusterInput<'_>, health: Health) -> RedisClusterRow {
     let picture = input.snapshot;
-    let releases = picture
-        .reachable_nodes()
-        .map(|(_, answers)| answers.instance_info.release.to_string());
+    let releases = picture.reachable_nodes().map(|(_, answers)| answers.instance_info.release.to_string());
     let nodes_up = picture.reachable_nodes().count() as u64;
     let serves =
         |node: &&ObservedClusterNode| node.is_up() || (nodes_up > 0 && node.down_ms().is_none() && !node.is_suspected);
@@ -274,18 +247,9 @@ impl RedisClustersSummary {
         }
         all.rows.sort_by_key(|row| row.health == Health::Ok);
         all.problems = problems.values().filter_map(|same| one_line(same)).collect();
-        let name = if let [name] = noted.as_slice() {
-            name.as_str()
-        } else {
-            "NAME"
-        };
-        let text = format!(
-            "notes on placement or settings: cfgserver status {}",
-            shell::operand(name)
-        );
-        let note = finding("redis-cluster-notes", "redis cluster", noted.iter(), text, |_| {
-            String::new()
-        });
+        let name = if let [name] = noted.as_slice() { name.as_str() } else { "NAME" };
+        let text = format!("notes on placement or settings: cfgserver status {}", shell::operand(name));
+        let note = finding("redis-cluster-notes", "redis cluster", noted.iter(), text, |_| String::new());
         all.notes.extend(note.map(|note| Finding {
             text: format!("{}: {}", note.what, note.text),
             what: "note".to_owned(),
@@ -300,24 +264,13 @@ fn one_line(same: &[(&RedisCluster, Finding)]) -> Option<Finding> {
     let (cluster, first) = same.first()?;
     let text = match same.len() {
         1 => format!("{} {}", first.what, first.text),
-        _ => format!(
-            "{}, such as {}: cfgserver status {}",
-            first.brief,
-            cluster.name,
-            shell::operand(&cluster.name)
-        ),
+        _ => format!("{}, such as {}: cfgserver status {}", first.brief, cluster.name, shell::operand(&cluster.name)),
     };
     let brief = |number| match number {
         1 => format!("{}: {}", cluster.name, first.brief),
         _ => format!("{}: {}", count(number, "redis cluster"), first.brief),
     };
-    finding(
-        &first.kind,
-        "redis cluster",
-        same.iter().map(|(cluster, _)| &cluster.name),
-        text,
-        brief,
-    )
+    finding(&first.kind, "redis cluster", same.iter().map(|(cluster, _)| &cluster.name), text, brief)
 }
 
 #[cfg(test)]

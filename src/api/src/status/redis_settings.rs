@@ -10,12 +10,7 @@ use super::{Finding, FleetStatus};
 impl FleetStatus {
     /// Adds findings on rollout progress and on instances that differ from their desired settings.
     pub fn add_settings(&mut self, report: &SettingsReport) {
-        let differing = report
-            .settings
-            .iter()
-            .map(|setting| setting.instances)
-            .max()
-            .unwrap_or(0);
+        let differing = report.settings.iter().map(|setting| setting.instances).max().unwrap_or(0);
         let stage = report.rollout.as_ref().map(|rollout| &rollout.stage);
         let note = |kind: &str, number: u64, text: String| Finding {
             kind: kind.to_owned(),
@@ -27,11 +22,7 @@ impl FleetStatus {
         match stage {
             // A stopped rollout is no longer a problem once the instances have been corrected.
             Some(RolloutStage::Stopped { .. }) if differing == 0 => {}
-            Some(RolloutStage::Stopped {
-                group,
-                instance,
-                reason,
-            }) => {
+            Some(RolloutStage::Stopped { group, instance, reason }) => {
                 let stopped = Finding {
                     kind: "rollout-stopped".to_owned(),
                     what: format!("instance {instance}"),
@@ -44,10 +35,7 @@ impl FleetStatus {
             }
             Some(RolloutStage::Soaking { first, .. }) => {
                 let left = format_duration(report.soak_left_ms);
-                let text = format!(
-                    "{} has the new Redis settings; the rest get them in {left}",
-                    first.group
-                );
+                let text = format!("{} has the new Redis settings; the rest get them in {left}", first.group);
                 self.notes.push(note("rollout", 1, text));
             }
             Some(RolloutStage::Begun | RolloutStage::First(_) | RolloutStage::Rest) => {
@@ -56,24 +44,16 @@ impl FleetStatus {
                     true => "the rest are on hold: maintenance is paused",
                     false => "the rest are being updated",
                 };
-                let text = format!(
-                    "{} of {instances} have the desired Redis settings; {others}",
-                    report.as_wanted
-                );
-                self.notes
-                    .push(note("rollout", report.instances - report.as_wanted, text));
+                let text = format!("{} of {instances} have the desired Redis settings; {others}", report.as_wanted);
+                self.notes.push(note("rollout", report.instances - report.as_wanted, text));
             }
             Some(RolloutStage::Done) | None if differing > 0 => {
                 let names: Vec<&str> = report.settings.iter().map(|setting| setting.setting.as_str()).collect();
                 let instances_differ = count_with_verb(differing, "instance", ["differs", "differ"]);
                 let files = self.since_apply.as_ref().map(|last| shell::paths(&last.files));
-                let files = files
-                    .filter(|files| !files.is_empty())
-                    .unwrap_or_else(|| "FILE".to_owned());
-                let text = format!(
-                    "{instances_differ} from the fleet file in {}: cfgserver plan {files}",
-                    names.join(", ")
-                );
+                let files = files.filter(|files| !files.is_empty()).unwrap_or_else(|| "FILE".to_owned());
+                let text =
+                    format!("{instances_differ} from the fleet file in {}: cfgserver plan {files}", names.join(", "));
                 self.notes.push(note("settings-differ", differing, text));
             }
             Some(RolloutStage::Done) | None => {}
@@ -98,15 +78,9 @@ mod tests {
     use crate::status::Health;
 
     fn status(stage: RolloutStage, differing: u64) -> FleetStatus {
-        let mut status = FleetStatus {
-            health: Health::Ok,
-            ..FleetStatus::default()
-        };
-        let difference = SettingDifference {
-            setting: "timeout".to_owned(),
-            instances: differing,
-            examples: Vec::new(),
-        };
+        let mut status = FleetStatus { health: Health::Ok, ..FleetStatus::default() };
+        let difference =
+            SettingDifference { setting: "timeout".to_owned(), instances: differing, examples: Vec::new() };
         status.add_settings(&SettingsReport {
             rollout: Some(Rollout {
                 begun: 7,
@@ -136,10 +110,7 @@ mod tests {
         assert_eq!(status(stopped(), 0).health, Health::Ok);
         let differs = status(RolloutStage::Done, 3);
         assert_eq!(differs.health, Health::Ok);
-        assert_eq!(
-            differs.notes[0].text,
-            "3 instances differ from the fleet file in timeout: cfgserver plan FILE"
-        );
+        assert_eq!(differs.notes[0].text, "3 instances differ from the fleet file in timeout: cfgserver plan FILE");
         assert_eq!(status(RolloutStage::Done, 0).notes, []);
     }
 }

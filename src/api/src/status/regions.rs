@@ -70,9 +70,7 @@ impl<'a> RegionScan<'a> {
                 continue;
             }
             let lag = replication_lag(group, *address, seen).unwrap_or_default();
-            let is_lost = seen
-                .get(&group.primary)
-                .is_some_and(|primary| primary.verdict.is_down());
+            let is_lost = seen.get(&group.primary).is_some_and(|primary| primary.verdict.is_down());
             let is_linked = receives_writes(group, *address, seen);
             if (is_linked || is_lost) && member.has_current_data() {
                 row.in_sync += u64::from(is_linked);
@@ -142,10 +140,7 @@ impl<'a> RegionScan<'a> {
 
     /// Reports regions that are lost, are not ready for a takeover, or lag too far.
     pub(super) fn problems(&self) -> Vec<Finding> {
-        [self.lost(), self.lacking_copies(), self.behind()]
-            .into_iter()
-            .flatten()
-            .collect()
+        [self.lost(), self.lacking_copies(), self.behind()].into_iter().flatten().collect()
     }
 
     /// Returns a note on primaries outside their home region, whose clients must cross the
@@ -198,13 +193,7 @@ impl<'a> RegionScan<'a> {
             _ => format!("are lagging: {advice}"),
         };
         let brief = |number| format!("{} lagging", count_are(number, "region"));
-        finding(
-            "region-behind",
-            "region",
-            late.iter().map(|(region, _)| region),
-            text,
-            brief,
-        )
+        finding("region-behind", "region", late.iter().map(|(region, _)| region), text, brief)
     }
 
     /// Returns one row per region, in name order; empty if the fleet file defines no regions.
@@ -250,12 +239,7 @@ mod tests {
     fn the_groups_of_a_keeper_are_counted_over_all_batches() {
         let batch = |groups| {
             let mut batch = RegionScan::default();
-            batch
-                .rows
-                .entry("east")
-                .or_default()
-                .keepers
-                .insert("keeper".to_owned(), groups);
+            batch.rows.entry("east").or_default().keepers.insert("keeper".to_owned(), groups);
             batch
         };
         let mut all = batch(50);

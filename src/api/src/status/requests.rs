@@ -17,13 +17,7 @@ pub(super) fn too_many(pools: &[PoolRow]) -> Option<Finding> {
         ),
         _ => "exceed requests-per-second in the fleet file: cfgserver status pools".to_owned(),
     };
-    let brief = |number| {
-        count_with_verb(
-            number,
-            "pool",
-            ["receives too many requests", "receive too many requests"],
-        )
-    };
+    let brief = |number| count_with_verb(number, "pool", ["receives too many requests", "receive too many requests"]);
     let names = above.iter().map(|pool| &pool.name);
     findings::finding("many-requests", "pool", names, text, brief)
 }

@@ -81,9 +81,7 @@ impl SelfCheck {
             many_clients: load.clients * 5 > load.clients_max * 4,
             slow_subscribers: totals.slow_subscribers > before.slow_subscribers,
             denied_logins: totals.denied_logins - before.denied_logins > DENIED_LOGINS_MAX,
-            stuck_leader: self
-                .stuck_since
-                .is_some_and(|since| now.since(since) >= STUCK_LEADER_MS),
+            stuck_leader: self.stuck_since.is_some_and(|since| now.since(since) >= STUCK_LEADER_MS),
             ..NodeWarnings::default()
         }
     }
@@ -114,17 +112,9 @@ mod tests {
     #[test]
     fn what_happened_lately_is_complained_about_for_as_long_as_alerts_look_back() {
         let mut check = SelfCheck::default();
-        let node = NodeStatus {
-            ready: true,
-            ..NodeStatus::default()
-        };
+        let node = NodeStatus { ready: true, ..NodeStatus::default() };
         let mut look = |minutes: DurationMs, slow_subscribers, denied_logins| {
-            let load = ClientLoad {
-                clients: 80,
-                clients_max: 100,
-                slow_subscribers,
-                denied_logins,
-            };
+            let load = ClientLoad { clients: 80, clients_max: 100, slow_subscribers, denied_logins };
             check.check(&node, &load, START.plus(minutes * 60_000), WALL)
         };
         assert_eq!(look(0, 0, 0), NodeWarnings::default());
@@ -143,10 +133,7 @@ mod tests {
     fn each_limit_of_an_alert_has_its_complaint() {
         let complaints = |change: fn(&mut NodeStatus, &mut ClientLoad)| {
             let (mut check, mut load) = (SelfCheck::default(), ClientLoad::default());
-            let mut node = NodeStatus {
-                ready: true,
-                ..NodeStatus::default()
-            };
+            let mut node = NodeStatus { ready: true, ..NodeStatus::default() };
             load.clients_max = 100;
             check.check(&node, &load, START, WALL);
             change(&mut node, &mut load);
@@ -158,10 +145,7 @@ mod tests {
         assert!(complaints(|node, _| node.disk_free = Some(200 << 20)).little_space);
         assert!(complaints(|_, load| load.clients = 81).many_clients);
         let expires = |node: &mut NodeStatus, _: &mut ClientLoad| {
-            node.certificates = CertificateExpiry {
-                ca: Some(WALL),
-                ..CertificateExpiry::default()
-            };
+            node.certificates = CertificateExpiry { ca: Some(WALL), ..CertificateExpiry::default() };
         };
         assert!(complaints(expires).certificate);
     }
@@ -170,11 +154,7 @@ mod tests {
     fn a_leader_is_stuck_if_it_cannot_act_for_seconds_but_not_while_it_is_busy_or_hands_over() {
         let stuck_after = |change: fn(&mut NodeStatus, u64)| {
             let mut check = SelfCheck::default();
-            let mut node = NodeStatus {
-                role: RaftRole::Leader,
-                leader: Some(0),
-                ..NodeStatus::default()
-            };
+            let mut node = NodeStatus { role: RaftRole::Leader, leader: Some(0), ..NodeStatus::default() };
             (0..60).find(|second| {
                 change(&mut node, *second);
                 let now = START.plus(second * 1_000);
@@ -189,9 +169,6 @@ mod tests {
         assert_eq!(stuck_after(unreachable), Some(5));
         assert_eq!(stuck_after(|node, _| node.last_log = 1), Some(5));
         assert_eq!(stuck_after(|node, second| node.lacks_lease = second % 5 != 0), None);
-        assert_eq!(
-            stuck_after(|node, second| (node.last_applied, node.last_log) = (second, second + 9)),
-            None
-        );
+        assert_eq!(stuck_after(|node, second| (node.last_applied, node.last_log) = (second, second + 9)), None);
     }
 }

@@ -78,17 +78,11 @@ fn serving_source<'a>(
     }
     let info = replica.last_info.as_deref()?;
     let Some(bridge) = group.upstream_bridge(info) else {
-        let primary = seen
-            .get(&group.primary)
-            .filter(|_| group.replicates_from_primary(info))?;
+        let primary = seen.get(&group.primary).filter(|_| group.replicates_from_primary(info))?;
         return Some((group.primary, primary));
     };
     let sighting = seen.get(&bridge).filter(|bridge| bridge.verdict == Verdict::Up)?;
-    sighting
-        .last_info
-        .as_ref()?
-        .is_streaming()
-        .then_some((bridge, sighting))
+    sighting.last_info.as_ref()?.is_streaming().then_some((bridge, sighting))
 }
 
 /// Redis logs the cause, but does not show it. The output buffer is suspected if the writes between two attempts would fill it.

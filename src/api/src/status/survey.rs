@@ -47,13 +47,7 @@ pub struct FleetSurvey<'a> {
 impl FleetStatus {
     /// Builds the fleet status from one node's observations. Slow with thousands of groups.
     pub fn new(sources: &StatusInput<'_>) -> Self {
-        let FleetSurvey {
-            mut status,
-            hosts,
-            replicas,
-            replica_count,
-            ..
-        } = FleetSurvey::new(sources);
+        let FleetSurvey { mut status, hosts, replicas, replica_count, .. } = FleetSurvey::new(sources);
         status.replicas = replicas.iter().take(ROWS_MAX).map(ScannedReplica::row).collect();
         status.left_out.replicas = (replica_count - status.replicas.len()) as u64;
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
@@ -96,13 +90,8 @@ impl<'a> FleetSurvey<'a> {
                 "unknown" => Some(GroupHealth::Unknown),
                 _ => None,
             };
-            let groups = status
-                .attention
-                .iter()
-                .filter(|row| Some(row.condition.health) == health);
-            let groups = groups
-                .filter(|row| !is_degraded_by_drain(sources, row))
-                .map(|row| &row.name);
+            let groups = status.attention.iter().filter(|row| Some(row.condition.health) == health);
+            let groups = groups.filter(|row| !is_degraded_by_drain(sources, row)).map(|row| &row.name);
             let names = problem.names.iter().chain(groups).take(EXAMPLES_MAX);
             examples.extend(names.map(|name| (problem.kind.as_str(), name.as_str())));
         }
@@ -112,16 +101,8 @@ impl<'a> FleetSurvey<'a> {
     pub fn new(sources: &StatusInput<'a>) -> Self {
         let state = sources.state;
         let (zones, in_regions) = (Zones::of(state), Regions::of(state));
-        let GroupScan {
-            health,
-            mut attention,
-            instances,
-            mut replicas,
-            mut hosts,
-            found,
-            places,
-            regions,
-        } = GroupScan::new(sources, &zones, in_regions.as_ref());
+        let GroupScan { health, mut attention, instances, mut replicas, mut hosts, found, places, regions } =
+            GroupScan::new(sources, &zones, in_regions.as_ref());
         let clusters = RedisClustersSummary::new(sources, &mut hosts);
         let hosts = hosts.merge();
         let replica_count = replicas.len();
@@ -151,10 +132,7 @@ impl<'a> FleetSurvey<'a> {
         let mut notes = found.notes(sources, &attention, &nodes);
         notes.extend(places::notes(&one_place));
         notes.extend(away);
-        notes.extend(waiting.map(|found| Finding {
-            brief: String::new(),
-            ..found
-        }));
+        notes.extend(waiting.map(|found| Finding { brief: String::new(), ..found }));
         notes.extend(clusters.notes);
         let mut status = FleetStatus {
             health: match (source.is_current(), problems.is_empty()) {
@@ -187,15 +165,7 @@ impl<'a> FleetSurvey<'a> {
             source,
         };
         status.truncate(ROWS_MAX);
-        Self {
-            status,
-            health,
-            instances,
-            replicas,
-            replica_count,
-            write_refusals: found.write_refusals(),
-            hosts,
-        }
+        Self { status, health, instances, replicas, replica_count, write_refusals: found.write_refusals(), hosts }
     }
 }
 
@@ -213,9 +183,7 @@ fn waiting_work(sources: &StatusInput<'_>, changing: &BTreeSet<GroupId>) -> Opti
 /// Returns the groups with pending maintenance other than drains.
 fn changing(state: &State) -> BTreeSet<GroupId> {
     let members = state.memberships().filter(|(_, membership)| membership.is_active());
-    let parting = state
-        .splits()
-        .filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
+    let parting = state.splits().filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
     let groups = members.map(|(id, _)| *id).chain(parting.map(|group| group.id));
     let wishes = state.placement_goals().map(|(group, _)| group.id);
     groups.chain(wishes).collect()
@@ -238,12 +206,7 @@ fn nodes(sources: &StatusInput<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
             down: peer.is_some_and(|peer| peer.down),
             drained: is_drained(sources, node),
             contact_ms: peer.and_then(|peer| peer.contact_ms),
-            version: sources
-                .node
-                .release_of(*id)
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            version: sources.node.release_of(*id).as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     };
     sources.state.nodes().iter().map(row).collect()
@@ -324,11 +287,7 @@ fn since_apply(sources: &StatusInput<'_>) -> Option<SinceApply> {
     Some(SinceApply {
         files: file.files.clone(),
         at_ms: file.at,
-        by: file
-            .by
-            .as_ref()
-            .filter(|_| sources.shows_user_names)
-            .map_or_else(String::new, |by| by.short_name()),
+        by: file.by.as_ref().filter(|_| sources.shows_user_names).map_or_else(String::new, |by| by.short_name()),
         groups: groups.count() as u64,
     })
 }
@@ -344,13 +303,8 @@ fn was_changed(state: &State, group: &Group) -> bool {
         settings::apply(&mut config, setting);
     }
     let is_missing = |address: &Address| !group.members.contains_key(address);
-    let is_given = |row: &settings::SettingSpec| {
-        applied
-            .own
-            .settings
-            .iter()
-            .any(|setting| settings::belongs_to_row(row, setting))
-    };
+    let is_given =
+        |row: &settings::SettingSpec| applied.own.settings.iter().any(|setting| settings::belongs_to_row(row, setting));
     // A group that predates inheritance has no record of its overrides, so none are checked.
     let own = group.own.names.iter().flatten();
     let mut own = own.filter_map(|name| settings::find(name.as_bytes()));

@@ -37,15 +37,8 @@ impl PrimaryTrouble {
         let (what, detail) = match self {
             Self::Silent { since } if sighting.is_some_and(|sighting| sighting.busy_since.is_some()) => {
                 let is_script = sighting.is_some_and(|sighting| sighting.last_error().starts_with("BUSY"));
-                let evidence = if is_script {
-                    "it replies BUSY"
-                } else {
-                    "no reply, but its host responds"
-                };
-                (
-                    format!("has been busy for {}", format_duration(now.since(since))),
-                    Some(evidence.to_owned()),
-                )
+                let evidence = if is_script { "it replies BUSY" } else { "no reply, but its host responds" };
+                (format!("has been busy for {}", format_duration(now.since(since))), Some(evidence.to_owned()))
             }
             Self::Silent { since } => (
                 format!("has not replied for {}", format_duration(now.since(since))),
@@ -53,10 +46,7 @@ impl PrimaryTrouble {
             ),
             Self::Loading => {
                 let percent = sighting.and_then(|sighting| sighting.last_info.as_ref()?.loaded_percent);
-                (
-                    "is loading its data".to_owned(),
-                    percent.map(|percent| format!("{percent} %")),
-                )
+                ("is loading its data".to_owned(), percent.map(|percent| format!("{percent} %")))
             }
         };
         let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
@@ -123,14 +113,7 @@ impl Suspect {
             .or_else(|| sources.node.leader.is_none().then(|| "there is no leader".to_owned()))
             .or_else(|| nodes::failover_obstacle(sources, group))
             .or_else(|| (!has_successor(sources, group, seen)).then(|| NO_CANDIDATE.to_owned()));
-        Some(Self {
-            name: group.name.to_string(),
-            shard: None,
-            primary: group.primary,
-            since,
-            down_after_ms,
-            blocker,
-        })
+        Some(Self { name: group.name.to_string(), shard: None, primary: group.primary, since, down_after_ms, blocker })
     }
 
     pub(super) fn of_redis_cluster(name: &str, picture: &RedisClusterSnapshot) -> Vec<Self> {

@@ -239,9 +239,7 @@ mod tests {
         };
         let map = |pairs: &[(&str, &str)]| -> Vec<(Reply, Reply)> {
             let pairs = pairs.iter();
-            pairs
-                .map(|(name, value)| (Reply::bulk(name), Reply::bulk(value)))
-                .collect()
+            pairs.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()
         };
         let mut resp2 = flat(&texts);
         resp2.extend([Reply::bulk("pools"), Reply::Array(vec![Reply::Array(flat(&pool))])]);
@@ -253,12 +251,7 @@ mod tests {
             state: "runs".to_owned(),
             node: 2,
             silent_ms: 30,
-            pools: vec![ProxyPool {
-                name: "sigma".to_owned(),
-                version: 7,
-                behind_ms: 12,
-                ..ProxyPool::default()
-            }],
+            pools: vec![ProxyPool { name: "sigma".to_owned(), version: 7, behind_ms: 12, ..ProxyPool::default() }],
             ..ProxyRow::default()
         };
         for row in [Reply::Array(resp2), Reply::Map(resp3)] {

@@ -16,10 +16,7 @@ pub(super) fn write_refusals(
     let Some(primary) = seen.get(&group.primary).filter(|one| one.verdict == Verdict::Up) else {
         return Vec::new();
     };
-    let own = primary
-        .write_refusals
-        .iter()
-        .map(|refusal| format!("{} ({})", in_words(*refusal), remedy(*refusal)));
+    let own = primary.write_refusals.iter().map(|refusal| format!("{} ({})", in_words(*refusal), remedy(*refusal)));
     own.chain(read_only(sources, group, primary)).collect()
 }
 
@@ -36,10 +33,9 @@ fn read_only(sources: &StatusInput<'_>, group: &Group, primary: &Sighting) -> Op
 
 pub(super) fn in_words(refusal: WriteRefusal) -> String {
     match refusal {
-        WriteRefusal::Memory { used, limit } => format!(
-            "OOM: {} of maxmemory in use, and nothing can be evicted",
-            format_size_progress(used, limit)
-        ),
+        WriteRefusal::Memory { used, limit } => {
+            format!("OOM: {} of maxmemory in use, and nothing can be evicted", format_size_progress(used, limit))
+        }
         WriteRefusal::AppendOnlyFile => "MISCONF: its append-only file cannot be written".to_owned(),
         WriteRefusal::Snapshot => "MISCONF: its last snapshot failed".to_owned(),
         WriteRefusal::Replicas { in_sync: 0 } => {
@@ -80,11 +76,7 @@ pub(super) fn refusing(groups: &[(&GroupName, Vec<String>)]) -> Option<Finding> 
         [_] => format!("refuses writes: {}", reasons.join("; ")),
         _ => {
             let codes: Vec<&str> = by_code(groups).into_keys().collect();
-            format!(
-                "refuse writes ({}). For example, {first}: {}",
-                codes.join(", "),
-                reasons.join("; ")
-            )
+            format!("refuse writes ({}). For example, {first}: {}", codes.join(", "), reasons.join("; "))
         }
     };
     let names = groups.iter().map(|(name, _)| name);

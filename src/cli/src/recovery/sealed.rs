@@ -39,10 +39,7 @@ pub(super) fn seal(mut file: Vec<u8>, secret: &Secret) -> io::Result<Vec<u8>> {
 pub(super) fn open(file: &[u8], secret: &Secret) -> Option<Vec<u8>> {
     let (salt, sealed) = file.strip_prefix(MAGIC)?.split_at_checked(SALT_BYTES)?;
     let mut sealed = sealed.to_vec();
-    let length = key(secret, salt)?
-        .open_in_place(nonce(), Aad::from(MAGIC), &mut sealed)
-        .ok()?
-        .len();
+    let length = key(secret, salt)?.open_in_place(nonce(), Aad::from(MAGIC), &mut sealed).ok()?.len();
     sealed.truncate(length);
     Some(sealed)
 }
@@ -74,10 +71,6 @@ mod tests {
         assert_eq!(open(&sealed, &other), None);
         assert_eq!(open(&sealed[..sealed.len() - 1], &secret), None);
         assert_eq!(open(&sealed[..MAGIC.len() + 3], &secret), None);
-        assert_ne!(
-            seal(b"the state".to_vec(), &secret).unwrap(),
-            sealed,
-            "no two are alike"
-        );
+        assert_ne!(seal(b"the state".to_vec(), &secret).unwrap(), sealed, "no two are alike");
     }
 }

@@ -97,10 +97,7 @@ async fn wait_until_ready(
             complain!("cfgserver: another operator has ended the drain: the host must not be rebooted");
             return Ok(EXIT_FAILED);
         }
-        pause_ms = rows
-            .iter()
-            .map(|row| row.longest_pause_ms)
-            .fold(pause_ms, DurationMs::max);
+        pause_ms = rows.iter().map(|row| row.longest_pause_ms).fold(pause_ms, DurationMs::max);
         let left: u64 = rows.iter().map(|row| row.left).sum();
         let time = time(clock.wall());
         let moved = moved_primaries(plan.moves.saturating_sub(left), plan.moves);
@@ -117,30 +114,16 @@ async fn wait_until_ready(
         if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
             if plan.moves > 0 {
                 let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", format_duration(ms)));
-                let follow = |some| {
-                    format!(
-                        ", {}",
-                        count_with_verb(some, "proxy", ["is up to date", "are up to date"])
-                    )
-                };
+                let follow =
+                    |some| format!(", {}", count_with_verb(some, "proxy", ["is up to date", "are up to date"]));
                 let proxies = unless_zero(plan.proxies, follow);
                 say(&format!("{time}  {moved}{pause}{proxies}\n"));
             }
-            let end = rows
-                .first()
-                .map(|row| until(row.until_ms, clock.wall()))
-                .unwrap_or_default();
-            nodes.print(&format!(
-                "{time}  {hosts} can be rebooted, {end}.{}\n",
-                how_it_ends(plan)
-            ));
+            let end = rows.first().map(|row| until(row.until_ms, clock.wall())).unwrap_or_default();
+            nodes.print(&format!("{time}  {hosts} can be rebooted, {end}.{}\n", how_it_ends(plan)));
             return Ok(EXIT_OK);
         }
-        let patience_ms = if options.partly {
-            PARTIAL_DRAIN_TIMEOUT_MS
-        } else {
-            STUCK_AFTER_MS
-        };
+        let patience_ms = if options.partly { PARTIAL_DRAIN_TIMEOUT_MS } else { STUCK_AFTER_MS };
         let held: Vec<&DrainRow> = rows.iter().filter(|row| row.waits_ms >= patience_ms).collect();
         if !held.is_empty() {
             drop(bar);
@@ -169,11 +152,7 @@ fn how_it_ends(plan: &DrainPlan) -> String {
         text.push_str(" The drain ends when its instances are back in sync.");
     }
     // Older nodes do not list the hosts without instances.
-    let bare = if plan.instances == 0 {
-        &plan.hosts
-    } else {
-        &plan.hosts_without_instances
-    };
+    let bare = if plan.instances == 0 { &plan.hosts } else { &plan.hosts_without_instances };
     for host in bare {
         text.push_str(&format!("\nAfter the reboot, run: cfgserver undrain {host}"));
     }
@@ -221,11 +200,7 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
         loop {
             let rows = rows(nodes, &hosts).await?;
             let Some(row) = rows.first() else {
-                let what = if was_drained {
-                    "is back, with its primaries"
-                } else {
-                    "was not drained"
-                };
+                let what = if was_drained { "is back, with its primaries" } else { "was not drained" };
                 say(&format!("{}  {host} {what}\n", time(Clock::start().wall())));
                 return Ok(EXIT_OK);
             };
@@ -233,9 +208,7 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
                 for why in &row.waits {
                     nodes.print_error(&format!("cfgserver: blocked: {why}"));
                 }
-                nodes.print_error(&format!(
-                    "To leave the primaries where they are: cfgserver undrain {host} --forget"
-                ));
+                nodes.print_error(&format!("To leave the primaries where they are: cfgserver undrain {host} --forget"));
                 return Ok(EXIT_PENDING);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -249,15 +222,9 @@ mod tests {
 
     #[test]
     fn a_host_without_instances_needs_undrain() {
-        let mut plan = DrainPlan {
-            hosts: vec!["10.0.0.3".to_owned()],
-            ..DrainPlan::default()
-        };
+        let mut plan = DrainPlan { hosts: vec!["10.0.0.3".to_owned()], ..DrainPlan::default() };
         assert_eq!(plan.summary(), ["10.0.0.3: no Redis instances"]);
-        assert_eq!(
-            how_it_ends(&plan),
-            "\nAfter the reboot, run: cfgserver undrain 10.0.0.3"
-        );
+        assert_eq!(how_it_ends(&plan), "\nAfter the reboot, run: cfgserver undrain 10.0.0.3");
         plan.instances = 2;
         assert!(!how_it_ends(&plan).contains("undrain"));
     }

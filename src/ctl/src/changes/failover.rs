@@ -122,13 +122,7 @@ fn run(verb: Verb, options: &FailoverOptions, operator: &Operator, nodes: &Clust
             bail!(CommandRefused(why));
         }
         let to = options.target(&group).await?.map(|row| row.address.clone());
-        let run = Failover {
-            verb,
-            options,
-            operator,
-            nodes,
-            to,
-        };
+        let run = Failover { verb, options, operator, nodes, to };
         if options.check && !options.allow_old_data {
             check_candidates(&group, run.target(&group))?;
         }
@@ -164,19 +158,12 @@ async fn settled_status(nodes: &ClusterClient, name: &str) -> anyhow::Result<Gro
 
 impl Failover<'_> {
     fn target<'a>(&self, group: &'a GroupStatus) -> Option<&'a InstanceRow> {
-        group
-            .instances
-            .iter()
-            .find(|row| Some(&row.address) == self.to.as_ref())
+        group.instances.iter().find(|row| Some(&row.address) == self.to.as_ref())
     }
 
     fn request<'a>(&'a self, group: &'a GroupStatus, option: Option<&'a str>) -> Vec<&'a str> {
         let to = self.to.iter().flat_map(|to| ["TO", to.as_str()]);
-        ["SENTINEL", "FAILOVER", &group.name]
-            .into_iter()
-            .chain(option)
-            .chain(to)
-            .collect()
+        ["SENTINEL", "FAILOVER", &group.name].into_iter().chain(option).chain(to).collect()
     }
 
     /// Replaces a primary that seems healthy, without losing writes.
@@ -187,10 +174,7 @@ impl Failover<'_> {
             if !group.cannot_switch_over.is_empty() {
                 bail!(CommandRefused(group.cannot_switch_over.clone()));
             }
-            self.tell(&format!(
-                "{}: no writes will be lost.",
-                change(group, self.target(group))
-            ));
+            self.tell(&format!("{}: no writes will be lost.", change(group, self.target(group))));
             return Ok(self.report(group, None, false));
         }
         // Scripts that have no terminal go on, as they always have.
@@ -229,10 +213,7 @@ impl Failover<'_> {
 
     /// Whether an automatic failover has overtaken the switchover.
     async fn was_failed_over(&self, before: &GroupStatus) -> bool {
-        let last = read_status(self.nodes, &before.name)
-            .await
-            .ok()
-            .and_then(|now| now.last_switch);
+        let last = read_status(self.nodes, &before.name).await.ok().and_then(|now| now.last_switch);
         last.is_some_and(|switch| switch.automatic && switch.from == before.condition.primary)
     }
 
@@ -275,10 +256,7 @@ impl Failover<'_> {
                 return Err(error);
             }
         } else if self.to.as_ref().is_some_and(|to| *to != now.condition.primary) {
-            bail!(CommandRefused(format!(
-                "{} has become the primary meanwhile",
-                now.condition.primary
-            )));
+            bail!(CommandRefused(format!("{} has become the primary meanwhile", now.condition.primary)));
         }
         let outcome = wait(group, target, self.nodes).await?;
         Ok(self.finish(group, outcome, true))
@@ -289,11 +267,7 @@ impl Failover<'_> {
         if self.verb == Verb::Failover || is_agreed_down(self.nodes, &group.name).await? {
             return Ok(());
         }
-        let why = if self.options.allow_old_data {
-            "--allow-old-data skips the handover"
-        } else {
-            why
-        };
+        let why = if self.options.allow_old_data { "--allow-old-data skips the handover" } else { why };
         let mut flags = Vec::new();
         if let Some(to) = &self.to {
             flags.push(shell::option("--to", to).to_string());
@@ -331,8 +305,7 @@ impl Failover<'_> {
                 .filter(|problem| ["cannot-rejoin", "password-ignored"].contains(&problem.kind.as_str())),
         );
         for problem in &faulty {
-            self.nodes
-                .print_error(&format!("Warning: {} {}", problem.what, problem.text));
+            self.nodes.print_error(&format!("Warning: {} {}", problem.what, problem.text));
         }
         // That is a usual step of an upgrade, so it needs no confirmation.
         if let Some(next) = self.target(group).or(best_replica(group)).filter(|row| row.is_newer) {
@@ -389,10 +362,7 @@ impl Failover<'_> {
     fn report(&self, group: &GroupStatus, done: Option<(&str, DurationMs)>, may_lose: bool) -> u8 {
         if self.options.json {
             let (primary, after_ms) = done.unzip();
-            let planned = self
-                .target(group)
-                .or(best_replica(group))
-                .map(|row| row.address.as_str());
+            let planned = self.target(group).or(best_replica(group)).map(|row| row.address.as_str());
             let document = json!({
                 "group": group.name, "from": group.condition.primary, "to": primary.or(planned),
                 "may-lose-writes": may_lose, "duration-ms": after_ms, "dry-run": self.options.check,
@@ -405,10 +375,7 @@ impl Failover<'_> {
 
 /// Whether a quorum sees the primary down. The node that answers may be the only one that cannot reach it.
 async fn is_agreed_down(nodes: &ClusterClient, name: &str) -> anyhow::Result<bool> {
-    let entry = nodes
-        .query(&["SENTINEL", "MASTER", name])
-        .await?
-        .map_err(CommandRefused)?;
+    let entry = nodes.query(&["SENTINEL", "MASTER", name]).await?.map_err(CommandRefused)?;
     let flags = Fields::parse(&entry)?.get("flags").unwrap_or_default();
     Ok(flags.split(',').any(|flag| flag == "o_down"))
 }
@@ -416,10 +383,7 @@ async fn is_agreed_down(nodes: &ClusterClient, name: &str) -> anyhow::Result<boo
 /// Returns the instances that `HOST[:PORT]` may stand for.
 async fn find_instances<'a>(group: &'a GroupStatus, place: &str) -> Vec<&'a InstanceRow> {
     let exact = Vec::from_iter(group.instances.iter().filter(|row| is_at(row, place)));
-    let Some(parsed) = HostPort::parse_with_default_port(place, 1)
-        .ok()
-        .filter(|_| exact.is_empty())
-    else {
+    let Some(parsed) = HostPort::parse_with_default_port(place, 1).ok().filter(|_| exact.is_empty()) else {
         return exact;
     };
     let has_port = HostPort::parse_with_default_port(place, 2).is_ok_and(|other| other == parsed);
@@ -455,12 +419,8 @@ impl FailoverOptions {
                 Err(CommandRefused(format!("{to} is already the primary of {name}")))
             }
             [row] => Ok(Some(row)),
-            [] => Err(CommandRefused(format!(
-                "{to} is not a replica of {name} (replicas: {known})"
-            ))),
-            _ => Err(CommandRefused(format!(
-                "{to} has several instances of {name}: add the port (replicas: {known})"
-            ))),
+            [] => Err(CommandRefused(format!("{to} is not a replica of {name} (replicas: {known})"))),
+            _ => Err(CommandRefused(format!("{to} has several instances of {name}: add the port (replicas: {known})"))),
         }
     }
 
@@ -522,10 +482,7 @@ fn obstacle(group: &GroupStatus) -> Option<String> {
 fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result<(), CommandRefused> {
     let is_meant = |row: &&InstanceRow| !row.is_primary && target.is_none_or(|target| target.address == row.address);
     let rows: Vec<&InstanceRow> = group.instances.iter().filter(is_meant).collect();
-    if rows
-        .iter()
-        .any(|row| row.unfit.is_empty() && row.state == InstanceState::Up)
-    {
+    if rows.iter().any(|row| row.unfit.is_empty() && row.state == InstanceState::Up) {
         return Ok(());
     }
     let why = |row: &&InstanceRow| match row.unfit.as_str() {
@@ -533,15 +490,8 @@ fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result
         unfit => format!("{}: {unfit}", row.address),
     };
     let reasons: Vec<String> = rows.iter().map(why).collect();
-    let reasons = if reasons.is_empty() {
-        "the group has no replicas".to_owned()
-    } else {
-        reasons.join("; ")
-    };
-    Err(CommandRefused(format!(
-        "no replica of {} can take over: {reasons}",
-        group.name
-    )))
+    let reasons = if reasons.is_empty() { "the group has no replicas".to_owned() } else { reasons.join("; ") };
+    Err(CommandRefused(format!("no replica of {} can take over: {reasons}", group.name)))
 }
 
 /// Whether the nodes may choose the recorded primary itself: with `confirming-replicas`, it does not serve after a restart.
@@ -575,10 +525,7 @@ fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     };
     match behind {
         Some(bytes) if bytes > 0 => {
-            format!(
-                "Writes may be lost: the replica lagged by {} when both were last seen.",
-                data_size(bytes)
-            )
+            format!("Writes may be lost: the replica lagged by {} when both were last seen.", data_size(bytes))
         }
         _ => "The primary's most recent writes may be lost.".to_owned(),
     }
@@ -597,11 +544,7 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     format!(
         "\n{}: {}.\nIts {} will replace the data of {}.",
         target.address,
-        if target.is_primary {
-            "the recorded primary, which does not serve"
-        } else {
-            &target.unfit
-        },
+        if target.is_primary { "the recorded primary, which does not serve" } else { &target.unfit },
         keys(target),
         others.join(", ")
     )
@@ -620,29 +563,19 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             let master = Fields::parse(&reply)?;
             let now = master.address().map(|address| address.to_string()).unwrap_or_default();
             let is_master = master.get("role-reported").is_some_and(|role| role == "master");
-            let is_promoting = master
-                .get("flags")
-                .is_some_and(|flags| flags.contains("failover_in_progress"));
+            let is_promoting = master.get("flags").is_some_and(|flags| flags.contains("failover_in_progress"));
             let is_aborted = master.get("last-abort").is_some_and(|why| !why.is_empty());
             let may_be_reinstated = target.map_or(may_keep_its_primary(group), |row| row.is_primary);
             let is_reinstated = may_be_reinstated && !is_promoting && !is_aborted;
             if now != group.condition.primary || is_master && is_reinstated {
-                return Ok(Outcome::Switched {
-                    primary: now,
-                    after_ms: passed_ms,
-                });
+                return Ok(Outcome::Switched { primary: now, after_ms: passed_ms });
             }
             let goes_on = master.get("failover-state").is_some();
             is_open |= goes_on;
             if !goes_on && (is_open || passed_ms >= FAILOVER_START_TIMEOUT_MS) {
                 let why = master.get("last-abort").filter(|why| !why.is_empty());
-                let why = why
-                    .map(|why| format!(": {}", strip_error_code(why)))
-                    .unwrap_or_default();
-                return Ok(Outcome::Failed(format!(
-                    "{now} remains the primary of {}{why}",
-                    group.name
-                )));
+                let why = why.map(|why| format!(": {}", strip_error_code(why))).unwrap_or_default();
+                return Ok(Outcome::Failed(format!("{now} remains the primary of {}{why}", group.name)));
             }
         }
         if passed_ms >= FAILOVER_TIMEOUT_MS {

@@ -27,9 +27,7 @@ pub(super) async fn resolve_among(name: &str, known: &BTreeSet<IpAddr>) -> Resul
     }
     if found.is_empty() {
         let addresses = Vec::from_iter(resolved.iter().map(ToString::to_string)).join(", ");
-        return Err(CommandRefused(format!(
-            "{name} is {addresses}, where no known instance runs"
-        )));
+        return Err(CommandRefused(format!("{name} is {addresses}, where no known instance runs")));
     }
     Ok(found)
 }
@@ -50,17 +48,11 @@ pub(super) async fn addresses_of(nodes: &ClusterClient, host: &str) -> anyhow::R
         return Ok(vec![ip.to_canonical().to_string()]);
     }
     if let Ok(address) = host.parse::<std::net::SocketAddr>() {
-        let why = format!(
-            "{host} is an instance, not a host: leave out the port, as in {}",
-            address.ip()
-        );
+        let why = format!("{host} is an instance, not a host: leave out the port, as in {}", address.ip());
         return Err(CommandRefused(why).into());
     }
     // The nodes know the host names of instances, which this machine may be unable to resolve.
-    if let Ok(list) = nodes
-        .query_document::<GroupList>(&["CFG", "STATUS", "HOST", host])
-        .await?
-    {
+    if let Ok(list) = nodes.query_document::<GroupList>(&["CFG", "STATUS", "HOST", host]).await? {
         let instances = list.groups.iter().flat_map(|group| &group.instances);
         let named = BTreeSet::from_iter(instances.filter_map(|row| ip_of(&row.address)));
         if !named.is_empty() {
@@ -70,11 +62,7 @@ pub(super) async fn addresses_of(nodes: &ClusterClient, host: &str) -> anyhow::R
     let status = nodes.query_document::<FleetStatus>(&["CFG", "STATUS"]).await?;
     let status = status.map_err(CommandRefused)?;
     let mut known: BTreeSet<IpAddr> = status.hosts.iter().filter_map(|row| row.host.parse().ok()).collect();
-    for node in status
-        .nodes
-        .iter()
-        .filter_map(|node| node.address.parse::<HostPort>().ok())
-    {
+    for node in status.nodes.iter().filter_map(|node| node.address.parse::<HostPort>().ok()) {
         match node.ip() {
             Some(ip) => _ = known.insert(ip),
             None if node.host.eq_ignore_ascii_case(host) => {

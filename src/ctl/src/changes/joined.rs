@@ -94,10 +94,8 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
                 let number = order(&["COMPARE"]).await?;
                 let is_compared = |row: &JoinedRow| row.compare_order == 0 || row.report.compared_order >= number;
                 status = wait(nodes, name, |row| is_compared(row) && row.stopped() == 0).await?;
-                has_new_defects = status
-                    .joined
-                    .iter()
-                    .any(|row| row.report.defects > before.report.defects || !is_compared(row));
+                has_new_defects =
+                    status.joined.iter().any(|row| row.report.defects > before.report.defects || !is_compared(row));
             } else if options.big && before.report.held > 0 {
                 say_sanitized(&if options.json { String::new() } else { details(&before) });
                 if !is_confirmed(options.yes, "--big", "Copy them?")? {
@@ -107,15 +105,10 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
                 (status, is_copied) = wait_for_big_keys(nodes, name).await?;
             } else if let Some(pool) = &options.fill {
                 if before.report.undecided.is_empty() {
-                    return Ok(report_refusal(
-                        nodes,
-                        &format!("no server of {name} is waiting for a decision"),
-                    ));
+                    return Ok(report_refusal(nodes, &format!("no server of {name} is waiting for a decision")));
                 }
-                let question = format!(
-                    "Replace the keys of {pool} on {}?",
-                    count(before.report.undecided.len() as u64, "server")
-                );
+                let question =
+                    format!("Replace the keys of {pool} on {}?", count(before.report.undecided.len() as u64, "server"));
                 if !is_confirmed(options.yes, "--fill", &question)? {
                     return Ok(EXIT_FAILED);
                 }
@@ -128,13 +121,11 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &ClusterClien
         say_document(options.json, &status.joined, || {
             nodes.with_node_options(&show(&status.joined, name.is_some(), now))
         })?;
-        Ok(
-            if is_copied || status.joined.iter().all(JoinedRow::is_in_sync) && !has_new_defects {
-                EXIT_OK
-            } else {
-                EXIT_PENDING
-            },
-        )
+        Ok(if is_copied || status.joined.iter().all(JoinedRow::is_in_sync) && !has_new_defects {
+            EXIT_OK
+        } else {
+            EXIT_PENDING
+        })
     })
 }
 
@@ -147,25 +138,14 @@ async fn flush(
 ) -> anyhow::Result<u8> {
     let (name, [one, other]) = (row.name.as_str(), &row.pools);
     if row.stopped() > row.report.undecided.len() as u64 {
-        let why = format!(
-            "{name} cannot be flushed while replication is stopped: {}",
-            row.why_stopped()
-        );
+        let why = format!("{name} cannot be flushed while replication is stopped: {}", row.why_stopped());
         return Ok(report_refusal(nodes, &why));
     }
-    if !is_confirmed(
-        options.yes,
-        "--flush",
-        &format!("Delete all keys of {one} and {other}?"),
-    )? {
+    if !is_confirmed(options.yes, "--flush", &format!("Delete all keys of {one} and {other}?"))? {
         return Ok(EXIT_FAILED);
     }
     let begun: JoinedStatus = send_change(operator, nodes, &["CFG", "JOINED", name, "FLUSH"]).await?;
-    let order = begun
-        .joined
-        .first()
-        .context("the pools are no longer joined")?
-        .flush_order;
+    let order = begun.joined.first().context("the pools are no longer joined")?.flush_order;
     let is_flushed = |row: &JoinedRow| is_filled(row) && row.report.epoch >= order;
     let is_given_up = |row: &JoinedRow| row.flush_order == 0 && row.report.epoch < order;
     let status = wait(nodes, name, |row| is_flushed(row) || is_given_up(row)).await?;
@@ -257,11 +237,7 @@ pub(crate) async fn wait_until_joined(nodes: &ClusterClient, name: &str, json: b
     if !json {
         say_sanitized(&nodes.with_node_options(&show(&status.joined, false, Clock::start().wall())));
     }
-    Ok(if status.joined.iter().all(is_filled) {
-        EXIT_OK
-    } else {
-        EXIT_PENDING
-    })
+    Ok(if status.joined.iter().all(is_filled) { EXIT_OK } else { EXIT_PENDING })
 }
 
 /// Renders the status table of joined pools. Empty if there are none.
@@ -270,20 +246,12 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
         _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),
         report if report.starting > 0 => "starting".to_owned(),
         report if report.filling > 0 => format!("initial sync{}", report.sync.describe()),
-        report if report.behind_bytes > 0 => format!(
-            "{}, {}",
-            format_duration(report.behind_ms),
-            data_size(report.behind_bytes)
-        ),
+        report if report.behind_bytes > 0 => {
+            format!("{}, {}", format_duration(report.behind_ms), data_size(report.behind_bytes))
+        }
         report => format_duration(report.behind_ms),
     };
-    let decides = |row: &JoinedRow| {
-        format!(
-            "{}{}",
-            row.regions[0],
-            if row.report.turned > 0 { " (soon)" } else { "" }
-        )
-    };
+    let decides = |row: &JoinedRow| format!("{}{}", row.regions[0], if row.report.turned > 0 { " (soon)" } else { "" });
     let compared = |row: &JoinedRow| match (row.report.compared_at, row.report.defects) {
         (None, 0) => "not yet".to_owned(),
         (Some(at), 0) => {
@@ -301,9 +269,7 @@ pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
         ("AUTHORITATIVE", ColumnAlign::Left, &decides),
         ("OTHER", ColumnAlign::Left, &|row| row.regions[1].clone()),
         ("LAG", ColumnAlign::Left, &behind),
-        ("CONFLICTS TODAY", ColumnAlign::Right, &|row| {
-            row.report.conflicts_today.to_string()
-        }),
+        ("CONFLICTS TODAY", ColumnAlign::Right, &|row| row.report.conflicts_today.to_string()),
         ("UNSETTLED", ColumnAlign::Right, &|row| row.report.unsettled.to_string()),
         ("COMPARED", ColumnAlign::Left, &compared),
     ];
@@ -336,11 +302,9 @@ fn details(row: &JoinedRow) -> String {
     if let Some(why) = &report.no_copies {
         _ = writeln!(text, "\nUnsettled: {why}");
     }
-    for (title, examples) in [
-        ("Differed", &report.differing),
-        ("Unsettled", &report.held_keys),
-        ("Recent conflicts", &report.recent),
-    ] {
+    for (title, examples) in
+        [("Differed", &report.differing), ("Unsettled", &report.held_keys), ("Recent conflicts", &report.recent)]
+    {
         if !examples.is_empty() {
             _ = writeln!(text, "\n{title}");
         }
@@ -348,10 +312,7 @@ fn details(row: &JoinedRow) -> String {
             _ = writeln!(text, "{}  {}  {}", example.server, example.key, example.text);
         }
     }
-    for (title, counts) in [
-        ("Conflicts by command", &report.conflicts),
-        ("Not replicated", &report.unfit),
-    ] {
+    for (title, counts) in [("Conflicts by command", &report.conflicts), ("Not replicated", &report.unfit)] {
         let counts = Vec::from_iter(counts.iter().map(|(name, number)| format!("{name} {number}")));
         if !counts.is_empty() {
             _ = writeln!(text, "\n{title}: {}", counts.join(", "));
@@ -359,11 +320,7 @@ fn details(row: &JoinedRow) -> String {
     }
     let lost: u64 = report.lost.iter().map(|lost| lost.writes).sum();
     if lost > 0 {
-        _ = writeln!(
-            text,
-            "\n{} lost in conflicts against the other region: cfgserver lost",
-            count(lost, "write")
-        );
+        _ = writeln!(text, "\n{} lost in conflicts against the other region: cfgserver lost", count(lost, "write"));
     }
     text
 }
@@ -374,22 +331,12 @@ async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: 
     let begun: JoinedStatus = send_change(operator, nodes, &["CFG", "JOINED", name, "CHECK", &time]).await?;
     if !options.json {
         let groups = begun.check.map_or(0, |check| check.groups.len() as u64);
-        say_sanitized(&format!(
-            "Sampling the writes of {} for {}.\n",
-            count(groups, "group"),
-            format_duration(ms)
-        ));
+        say_sanitized(&format!("Sampling the writes of {} for {}.\n", count(groups, "group"), format_duration(ms)));
     }
     tokio::time::sleep(Duration::from_millis(ms) + KEEPER_REPORT_DELAY).await;
-    let check = ask(nodes, None)
-        .await?
-        .check
-        .context("the result of the check is no longer available")?;
+    let check = ask(nodes, None).await?.check.context("the result of the check is no longer available")?;
     say_document(options.json, &check, || show_check(&check))?;
-    let fits = check
-        .groups
-        .values()
-        .all(|group| group.is_read && group.unfit.is_empty());
+    let fits = check.groups.values().all(|group| group.is_read && group.unfit.is_empty());
     Ok(if fits { EXIT_OK } else { EXIT_PENDING })
 }
 
@@ -404,10 +351,7 @@ fn show_check(check: &StreamCheckReport) -> String {
     let mut unread = check.groups.iter().filter(|(_, group)| !group.is_read);
     if let Some((first, _)) = unread.next() {
         let groups = count(1 + unread.count() as u64, "group");
-        _ = writeln!(
-            text,
-            "! {groups} not sampled, such as {first}: a keeper must run in the primary's region."
-        );
+        _ = writeln!(text, "! {groups} not sampled, such as {first}: a keeper must run in the primary's region.");
     }
     text + "Not detectable on Redis: locks with a TTL (SET NX PX), and SPOP.\nNot detectable on Valkey: EXPIRE with a time in \
         the past, and HINCRBY in a hash with field TTLs. All of these are unsupported.\n"

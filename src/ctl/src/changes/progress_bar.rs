@@ -54,16 +54,10 @@ impl Progress {
             let (done, total) = parts.fold((0, 0), |(done, total), part| (done + part.0, total + part.1));
             (done + total > 0).then_some(Self { unit, done, total })
         };
-        let slots = status
-            .redis_clusters
-            .iter()
-            .map(|row| (row.bytes_moved, row.bytes_moved + row.bytes_left));
+        let slots = status.redis_clusters.iter().map(|row| (row.bytes_moved, row.bytes_moved + row.bytes_left));
         let copies = status.groups.iter().map(|row| (row.copied_bytes, row.total_bytes));
         let cleaning = status.splits.iter().filter(|row| row.phase == SplitPhase::Cleaning);
-        let drains = status
-            .drains
-            .iter()
-            .filter(|row| row.phase != DrainPhase::Ready && row.left > 0);
+        let drains = status.drains.iter().filter(|row| row.phase != DrainPhase::Ready && row.left > 0);
         sum(ProgressUnit::Bytes, &mut slots.chain(copies))
             .or_else(|| sum(ProgressUnit::Keys, &mut cleaning.map(|row| (row.keys_seen, 0))))
             .or_else(|| {
@@ -138,28 +132,12 @@ mod tests {
         let shown = |status: &PlannedStatus| Progress::of(status).map(|one| (one.unit, one.done, one.total));
         let mut status = PlannedStatus::default();
         assert_eq!(shown(&status), None);
-        status.drains.push(DrainRow {
-            primaries: 12,
-            left: 9,
-            ..DrainRow::default()
-        });
+        status.drains.push(DrainRow { primaries: 12, left: 9, ..DrainRow::default() });
         assert_eq!(shown(&status), Some((ProgressUnit::Primaries, 3, 12)));
-        status.splits.push(SplitRow {
-            phase: SplitPhase::Cleaning,
-            keys_seen: 70,
-            ..SplitRow::default()
-        });
+        status.splits.push(SplitRow { phase: SplitPhase::Cleaning, keys_seen: 70, ..SplitRow::default() });
         assert_eq!(shown(&status), Some((ProgressUnit::Keys, 70, 0)));
-        status.groups.push(MembersRow {
-            copied_bytes: 10,
-            total_bytes: 40,
-            ..MembersRow::default()
-        });
-        status.redis_clusters.push(ClusterRow {
-            bytes_moved: 100,
-            bytes_left: 200,
-            ..ClusterRow::default()
-        });
+        status.groups.push(MembersRow { copied_bytes: 10, total_bytes: 40, ..MembersRow::default() });
+        status.redis_clusters.push(ClusterRow { bytes_moved: 100, bytes_left: 200, ..ClusterRow::default() });
         assert_eq!(shown(&status), Some((ProgressUnit::Bytes, 110, 340)));
     }
 }

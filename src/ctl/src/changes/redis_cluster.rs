@@ -166,10 +166,7 @@ pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &ClusterCli
     let replica = options.replica.to_string();
     let is_it = |row: &ClusterNodeRow| row.address == replica && row.is_primary;
     let work = ClusterOperation {
-        args: ["PROMOTE", &replica]
-            .into_iter()
-            .chain(options.force.then_some("FORCE"))
-            .collect(),
+        args: ["PROMOTE", &replica].into_iter().chain(options.force.then_some("FORCE")).collect(),
         asking: &options.asking,
         // Ask only if writes would be lost: as with `cfgserver failover`, a switchover needs no confirmation.
         confirm: &|plan| {
@@ -203,10 +200,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
 /// Runs `cfgserver redis-cluster takeover`, which recovers a Redis Cluster that lost most of its
 /// primaries or whose addresses changed. Returns the exit code.
 pub fn recover(options: &ClusterTakeoverOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let (name, at) = (
-        &options.name,
-        Vec::from_iter(options.at.iter().map(ToString::to_string)),
-    );
+    let (name, at) = (&options.name, Vec::from_iter(options.at.iter().map(ToString::to_string)));
     let at = at.iter().flat_map(|at| ["AT", at]);
     let work = ClusterOperation {
         args: ["TAKEOVER", name].into_iter().chain(at).collect(),
@@ -235,12 +229,7 @@ pub fn abandon(options: &AbandonOptions, operator: &Operator, nodes: &ClusterCli
         args: vec!["ABANDON", &primary],
         asking: &options.asking,
         confirm: &|plan| is_confirmed_by_name(&options.asking, "abandon", plan),
-        is_done: &|status, _| {
-            status
-                .instances
-                .iter()
-                .all(|row| row.address != primary || row.slots == 0)
-        },
+        is_done: &|status, _| status.instances.iter().all(|row| row.address != primary || row.slots == 0),
         done: format!("the slots of {primary} are served again"),
     };
     run_command(nodes, work.run(operator, nodes))
@@ -263,10 +252,7 @@ pub fn release(options: &ReleaseOptions, operator: &Operator, nodes: &ClusterCli
     let spare = options.spare.to_string();
     let work = ClusterOperation {
         args: vec!["RELEASE", &spare],
-        asking: &ClusterOperationFlags {
-            no_wait: true,
-            ..options.asking
-        },
+        asking: &ClusterOperationFlags { no_wait: true, ..options.asking },
         confirm: &|_| Ok(true),
         is_done: &|_, _| true,
         done: String::new(),
@@ -297,15 +283,9 @@ pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &ClusterCli
         ReshardMetric::Load => "LOAD",
     };
     let rate = options.rate.map(|rate| rate.to_string());
-    let migration = rate
-        .iter()
-        .flat_map(|rate| ["RATE", rate])
-        .chain(options.key_by_key.then_some("KEY-BY-KEY"));
+    let migration = rate.iter().flat_map(|rate| ["RATE", rate]).chain(options.key_by_key.then_some("KEY-BY-KEY"));
     let work = ClusterOperation {
-        args: ["RESHARD", &options.name, "BY", by]
-            .into_iter()
-            .chain(migration)
-            .collect(),
+        args: ["RESHARD", &options.name, "BY", by].into_iter().chain(migration).collect(),
         asking: &options.asking,
         confirm: &|_| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
         is_done: &has_moved_slots,
@@ -323,18 +303,12 @@ fn has_moved_slots(status: &RedisClusterStatus, _: &ClusterPlan) -> bool {
 pub(crate) async fn wait_for_shape(nodes: &ClusterClient, name: &str, json: bool) -> anyhow::Result<u8> {
     let work = ClusterOperation {
         args: Vec::new(),
-        asking: &ClusterOperationFlags {
-            json,
-            ..ClusterOperationFlags::default()
-        },
+        asking: &ClusterOperationFlags { json, ..ClusterOperationFlags::default() },
         confirm: &|_| Ok(true),
         is_done: &has_moved_slots,
         done: format!("redis cluster {name} has the requested shards and replicas"),
     };
-    let plan = ClusterPlan {
-        name: name.to_owned(),
-        ..ClusterPlan::default()
-    };
+    let plan = ClusterPlan { name: name.to_owned(), ..ClusterPlan::default() };
     work.wait(nodes, &plan).await
 }
 
@@ -392,9 +366,7 @@ impl ClusterOperation<'_> {
             if let Some(row) = left.redis_clusters.first() {
                 if row.is_held() {
                     drop(progress);
-                    row.waits
-                        .iter()
-                        .for_each(|why| nodes.print_error(&format!("cfgserver: blocked: {why}")));
+                    row.waits.iter().for_each(|why| nodes.print_error(&format!("cfgserver: blocked: {why}")));
                     nodes.print_error(&format!(
                         "The operation continues in the background. To cancel it: cfgserver maintenance cancel {}",
                         shell::operand(name)
@@ -405,10 +377,7 @@ impl ClusterOperation<'_> {
                 if !self.asking.json {
                     progress.show(&left, &clock, nodes);
                 }
-            } else if let Ok(status) = nodes
-                .query_document::<RedisClusterStatus>(&["CFG", "STATUS", name])
-                .await?
-            {
+            } else if let Ok(status) = nodes.query_document::<RedisClusterStatus>(&["CFG", "STATUS", name]).await? {
                 progress.clear();
                 if (self.is_done)(&status, plan) {
                     if !self.asking.json {
@@ -417,13 +386,7 @@ impl ClusterOperation<'_> {
                     return Ok(EXIT_OK);
                 }
                 // Only slot migrations record why they halted. Report the reason if it alone fails the check.
-                if (self.is_done)(
-                    &RedisClusterStatus {
-                        halted: String::new(),
-                        ..status.clone()
-                    },
-                    plan,
-                ) {
+                if (self.is_done)(&RedisClusterStatus { halted: String::new(), ..status.clone() }, plan) {
                     nodes.print_error(&format!("cfgserver: {}", status.halted));
                     return Ok(EXIT_FAILED);
                 }

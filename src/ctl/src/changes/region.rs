@@ -27,13 +27,7 @@ const STALL_TIMEOUT_MS: DurationMs = 10_000;
 
 /// Moves primaries to another region; returns the exit code.
 pub fn switch(options: &SwitchOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    move_primaries(
-        "region switch",
-        &["SWITCH", &options.to],
-        &options.moves,
-        operator,
-        nodes,
-    )
+    move_primaries("region switch", &["SWITCH", &options.to], &options.moves, operator, nodes)
 }
 
 /// Moves primaries to the home regions of their pools. Returns the exit code.
@@ -58,17 +52,12 @@ fn move_primaries(
         if !plan.refused.is_empty() && !options.json {
             return Ok(report_refusal(nodes, &plan.refused.join("\n")));
         }
-        say_document(options.json, &plan, || {
-            nodes.with_node_options(&(plan.summary().join("\n") + "\n"))
-        })?;
+        say_document(options.json, &plan, || nodes.with_node_options(&(plan.summary().join("\n") + "\n")))?;
         if !plan.refused.is_empty() {
             return Ok(EXIT_FAILED);
         }
         if !plan.stays.is_empty() && !options.partly && plan.taken_back == 0 {
-            return Ok(report_refusal(
-                nodes,
-                "some groups cannot move. To switch over the others: --partly",
-            ));
+            return Ok(report_refusal(nodes, "some groups cannot move. To switch over the others: --partly"));
         }
         if plan.does_nothing() {
             return Ok(if plan.stays.is_empty() { EXIT_OK } else { EXIT_PENDING });
@@ -76,11 +65,7 @@ fn move_primaries(
         if options.check {
             return Ok(EXIT_PENDING);
         }
-        if !is_confirmed(
-            options.yes,
-            command,
-            if plan.moves > 0 { "Move them?" } else { "Continue?" },
-        )? {
+        if !is_confirmed(options.yes, command, if plan.moves > 0 { "Move them?" } else { "Continue?" })? {
             return Ok(EXIT_FAILED);
         }
         words.extend(["REASON", &operator.reason]);
@@ -117,9 +102,7 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
         if !plan.refused.is_empty() && !options.json {
             return Ok(report_refusal(nodes, &plan.refused.join("\n")));
         }
-        say_document(options.json, &plan, || {
-            nodes.with_node_options(&(plan.summary().join("\n") + "\n"))
-        })?;
+        say_document(options.json, &plan, || nodes.with_node_options(&(plan.summary().join("\n") + "\n")))?;
         if !plan.refused.is_empty() {
             return Ok(EXIT_FAILED);
         }
@@ -132,14 +115,9 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Cluster
         // Naming the lost region with `--lost` counts as the confirmation.
         if options.lost.is_none() {
             if !stdin().is_terminal() {
-                bail!(NeedsOption(format!(
-                    "a takeover needs {}",
-                    shell::option("--lost", &lost)
-                )));
+                bail!(NeedsOption(format!("a takeover needs {}", shell::option("--lost", &lost))));
             }
-            if !confirm_with("Type the name of the lost region to continue: ", |answer| {
-                answer == lost
-            })? {
+            if !confirm_with("Type the name of the lost region to continue: ", |answer| answer == lost)? {
                 return Ok(EXIT_FAILED);
             }
         }
@@ -164,10 +142,7 @@ async fn other_region(nodes: &ClusterClient, region: &str) -> anyhow::Result<Opt
 
 async fn wait_until_promoted(nodes: &ClusterClient, json: bool, plan: &TakeoverPlan) -> anyhow::Result<u8> {
     let clock = Clock::start();
-    let (begun, expected) = (
-        clock.now(),
-        plan.stays.values().map(|groups| groups.len() as u64).sum::<u64>(),
-    );
+    let (begun, expected) = (clock.now(), plan.stays.values().map(|groups| groups.len() as u64).sum::<u64>());
     let (mut moved_on, mut left) = (begun, u64::MAX);
     loop {
         if let Ok(status) = status(nodes).await {
@@ -187,21 +162,12 @@ async fn wait_until_promoted(nodes: &ClusterClient, json: bool, plan: &TakeoverP
     if !json && plan.groups > 0 {
         let promoted = (plan.groups + expected).saturating_sub(left);
         let seconds = moved_on.since(begun) / 1_000;
-        say(&format!(
-            "{} promoted in {} within {} s\n",
-            count(promoted, "group"),
-            plan.to,
-            seconds + 1
-        ));
+        say(&format!("{} promoted in {} within {} s\n", count(promoted, "group"), plan.to, seconds + 1));
     }
     if left == 0 {
         return Ok(EXIT_OK);
     }
-    nodes.print_error(&format!(
-        "{} left in {}: cfgserver status",
-        count(left, "primary"),
-        plan.lost
-    ));
+    nodes.print_error(&format!("{} left in {}: cfgserver status", count(left, "primary"), plan.lost));
     Ok(EXIT_PENDING)
 }
 
@@ -213,9 +179,7 @@ pub fn balance(options: &BalanceOptions, operator: &Operator, nodes: &ClusterCli
         }
         let mut plan: BalancePlan = send_change(operator, nodes, &["CFG", "BALANCE", "CHECK"]).await?;
         plan.refused.extend(plan.on_hold.take_if(|_| !options.check));
-        say_document(options.json, &plan, || {
-            nodes.with_node_options(&(plan.summary().join("\n") + "\n"))
-        })?;
+        say_document(options.json, &plan, || nodes.with_node_options(&(plan.summary().join("\n") + "\n")))?;
         if plan.moves.is_empty() {
             return Ok(EXIT_OK);
         }

@@ -119,10 +119,7 @@ pub(super) fn acknowledge(text: &str) {
 
 /// Removes a proxy from the list of proxies. Returns the exit code.
 pub fn forget_proxy(options: &ForgetProxyOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    run_command(
-        nodes,
-        send_command(operator, nodes, &["CFG", "PROXY", "FORGET", &options.address]),
-    )
+    run_command(nodes, send_command(operator, nodes, &["CFG", "PROXY", "FORGET", &options.address]))
 }
 
 /// Whether resuming may proceed. A cluster that only observes starts to reconfigure instances on
@@ -280,8 +277,7 @@ impl ProgressPrinter {
         if let Some(lines) = self.lines(status, clock.wall(), clock.now()) {
             self.bar.around(|| nodes.print(&lines));
         }
-        self.bar
-            .show(Progress::of(status).filter(|_| io::stdout().is_terminal()));
+        self.bar.show(Progress::of(status).filter(|_| io::stdout().is_terminal()));
     }
 
     /// Erases the bar, before other output.

@@ -62,9 +62,7 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
 }
 
 async fn ask(node: &mut NodeClient) -> anyhow::Result<SettingsReport> {
-    let report = node
-        .query_document(request(["CFG", "ROLLOUT"]), "the node's rollout")
-        .await?;
+    let report = node.query_document(request(["CFG", "ROLLOUT"]), "the node's rollout").await?;
     report.map_err(|refusal| anyhow::anyhow!(refusal))
 }
 
@@ -74,29 +72,19 @@ fn event(report: &SettingsReport) -> Option<String> {
     match &rollout.stage {
         RolloutStage::Begun => None,
         RolloutStage::First(first) => Some(format!("first group={}", first.group)),
-        RolloutStage::Soaking { first, .. } => Some(format!(
-            "soaking group={} for-ms={}",
-            first.group, rollout.wanted.soak_ms
-        )),
+        RolloutStage::Soaking { first, .. } => {
+            Some(format!("soaking group={} for-ms={}", first.group, rollout.wanted.soak_ms))
+        }
         RolloutStage::Rest => Some("rest".to_owned()),
-        RolloutStage::Stopped {
-            group,
-            instance,
-            reason,
-        } => Some(format!("stopped group={group} instance={instance} reason={reason:?}")),
-        RolloutStage::Done => Some(format!(
-            "rolled-out as-wanted={} instances={}",
-            report.as_wanted, report.instances
-        )),
+        RolloutStage::Stopped { group, instance, reason } => {
+            Some(format!("stopped group={group} instance={instance} reason={reason:?}"))
+        }
+        RolloutStage::Done => Some(format!("rolled-out as-wanted={} instances={}", report.as_wanted, report.instances)),
     }
 }
 
 fn for_people(report: &SettingsReport) -> Option<String> {
-    let done = format!(
-        "{} of {} up to date",
-        report.as_wanted,
-        count(report.instances, "instance")
-    );
+    let done = format!("{} of {} up to date", report.as_wanted, count(report.instances, "instance"));
     Some(match &report.rollout.as_ref()?.stage {
         RolloutStage::Begun => return None,
         RolloutStage::First(first) => format!("Updating {} first", first.group),
@@ -108,11 +96,7 @@ fn for_people(report: &SettingsReport) -> Option<String> {
             )
         }
         RolloutStage::Rest => "Updating the other groups".to_owned(),
-        RolloutStage::Stopped {
-            group,
-            instance,
-            reason,
-        } => {
+        RolloutStage::Stopped { group, instance, reason } => {
             format!("STOPPED  {instance} ({group}) {reason}\n{done}. Fix the cause and apply again.")
         }
         RolloutStage::Done => done,
@@ -123,10 +107,7 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
     if !json {
         for left in &report.left_alone {
             let (reason, first) = (&left.reason, left.examples.first().map_or("", String::as_str));
-            complain!(
-                "cfgserver: {} skipped, such as {first}: {reason}",
-                count(left.instances, "instance")
-            );
+            complain!("cfgserver: {} skipped, such as {first}: {reason}", count(left.instances, "instance"));
         }
         if let Some(first) = report.unsaved.first() {
             let number = count(report.unsaved.len() as u64, "instance");
@@ -135,11 +116,7 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
             );
         }
     }
-    if report.settings.is_empty() && report.left_alone.is_empty() {
-        EXIT_OK
-    } else {
-        EXIT_PENDING
-    }
+    if report.settings.is_empty() && report.left_alone.is_empty() { EXIT_OK } else { EXIT_PENDING }
 }
 
 /// Returns the groups whose instances the plan changes, including the new groups of splits.
@@ -156,11 +133,7 @@ pub(super) fn moved_groups(plan: &FleetPlan) -> BTreeSet<String> {
 /// Whether the moves in `begun` were aborted: the new plan contains one of them again, or can no
 /// longer plan them.
 pub(super) fn was_aborted(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
-    let codes = [
-        RefusalCode::CannotSplit,
-        RefusalCode::CannotJoin,
-        RefusalCode::MovesKeys,
-    ];
+    let codes = [RefusalCode::CannotSplit, RefusalCode::CannotJoin, RefusalCode::MovesKeys];
     let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
     !begun.is_empty() && (is_refused || !moved_groups(plan).is_disjoint(begun))
 }
@@ -184,26 +157,15 @@ mod tests {
             bytes: 0,
             keys: String::new(),
         };
-        let anew = FleetPlan {
-            changes: vec![split],
-            ..FleetPlan::default()
-        };
+        let anew = FleetPlan { changes: vec![split], ..FleetPlan::default() };
         let refused = |code| FleetPlan {
-            refused: vec![FleetRefusal {
-                code,
-                place: Vec::new(),
-                lines: Vec::new(),
-                option: String::new(),
-            }],
+            refused: vec![FleetRefusal { code, place: Vec::new(), lines: Vec::new(), option: String::new() }],
             ..FleetPlan::default()
         };
         let begun = moved_groups(&anew);
         assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
         assert!(was_aborted(&anew, &begun) && was_aborted(&refused(RefusalCode::CannotSplit), &begun));
         assert!(!was_aborted(&refused(RefusalCode::Invalid), &begun) && !was_aborted(&FleetPlan::default(), &begun));
-        assert!(
-            !was_aborted(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
-            "it had begun nothing"
-        );
+        assert!(!was_aborted(&refused(RefusalCode::CannotSplit), &BTreeSet::new()), "it had begun nothing");
     }
 }

@@ -66,9 +66,7 @@ pub fn import_files(
                 known.primaries = primaries(&mut node).await.unwrap_or_default();
             }
             Err(error) if are_named => return Err(error),
-            Err(error) => notes.push(format!(
-                "no cluster was queried ({error:#}): every server gets a new group"
-            )),
+            Err(error) => notes.push(format!("no cluster was queried ({error:#}): every server gets a new group")),
         }
         if !has_sentinel_timings {
             known.sentinel.groups.values_mut().for_each(keep_sentinel_timings);
@@ -110,17 +108,11 @@ fn keep_sentinel_timings(group: &mut FleetGroup) {
 async fn primaries(node: &mut NodeClient) -> Option<BTreeSet<Address>> {
     let groups = node.query(&["CFG", "GROUPS"], FLEET_TIMEOUT).await.ok()?.ok()?;
     let groups = list(&groups, "CFG GROUPS did not return a list").ok()?;
-    groups
-        .iter()
-        .map(|group| Fields::parse(group).ok()?.address())
-        .collect()
+    groups.iter().map(|group| Fields::parse(group).ok()?.address()).collect()
 }
 
 fn servers(proxies: &[ProxyFile]) -> impl Iterator<Item = &ProxyServer> {
-    proxies
-        .iter()
-        .flat_map(|file| &file.pools)
-        .flat_map(|pool| &pool.servers)
+    proxies.iter().flat_map(|file| &file.pools).flat_map(|pool| &pool.servers)
 }
 
 async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
@@ -159,10 +151,7 @@ async fn ask_servers(
 }
 
 async fn ask(address: Address, login: &ClientCredentials) -> Option<ServerInfoReply> {
-    let place = HostPort {
-        host: address.ip.to_string(),
-        port: address.port,
-    };
+    let place = HostPort { host: address.ip.to_string(), port: address.port };
     let mut link = match Link::dial(&place, login.tls.as_ref(), login.request(), SERVER_TIMEOUT).await {
         Ok(link) => link,
         // A local shortage, such as of file descriptors, does not mean that the server is down.
@@ -197,17 +186,12 @@ fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
     let source = read_sentinel_conf(path)?.skip_refused();
     let name = path.display();
     let refused = source.refused.iter();
-    let mut notes: Vec<String> = refused
-        .map(|group| format!("{name}: group {} was skipped", group.name))
-        .collect();
+    let mut notes: Vec<String> = refused.map(|group| format!("{name}: group {} was skipped", group.name)).collect();
     let mut fleet = Fleet::default();
     for wanted in source.groups {
         match group(&wanted, &mut notes) {
             Some(group) => _ = fleet.groups.insert(wanted.name, group),
-            None => notes.push(format!(
-                "{name}: group {} was skipped: its primary has a host name",
-                wanted.name
-            )),
+            None => notes.push(format!("{name}: group {} was skipped: its primary has a host name", wanted.name)),
         }
     }
     Ok((fleet, notes))
@@ -228,10 +212,9 @@ fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> 
             (Some(row), ImportValue::Plain(text)) if row.default_value().to_string() == *text => continue,
             (Some(row), ImportValue::Plain(text)) => from_text(row, text).ok(),
             (_, ImportValue::RenamedCommands(names)) => {
-                let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
-                    command: command.clone(),
-                    to: to.clone(),
-                });
+                let renamed = names
+                    .iter()
+                    .map(|(command, to)| Setting::RenameCommand { command: command.clone(), to: to.clone() });
                 settings.extend(renamed);
                 continue;
             }
@@ -239,15 +222,8 @@ fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> 
         };
         match setting {
             Some(setting) => settings.push(setting),
-            None => notes.push(format!(
-                "group {}: {option} was not imported: add it to the file",
-                wanted.name
-            )),
+            None => notes.push(format!("group {}: {option} was not imported: add it to the file", wanted.name)),
         }
     }
-    Some(FleetGroup {
-        instances: addresses.collect(),
-        own: settings.into(),
-        ..FleetGroup::default()
-    })
+    Some(FleetGroup { instances: addresses.collect(), own: settings.into(), ..FleetGroup::default() })
 }

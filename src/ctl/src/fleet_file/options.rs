@@ -100,10 +100,7 @@ impl PlanOptions {
 
     /// Returns the `--only` options as given on the command line.
     pub(super) fn only_args(&self) -> String {
-        self.only
-            .iter()
-            .map(|part| format!(" {}", shell::option("--only", part)))
-            .collect()
+        self.only.iter().map(|part| format!(" {}", shell::option("--only", part))).collect()
     }
 
     /// Returns all given options that affect what `apply` does, as command-line text.
@@ -114,22 +111,13 @@ impl PlanOptions {
         let instances = instances.map(|instance| format!(" {}", shell::option("--discard-data", instance)));
         let prune = self.prune.map(|count| format!(" --prune {count}"));
         let overwrite = self.overwrite.then(|| " --overwrite".to_owned());
-        let insists = [
-            (self.allow_revert, ALLOW_REVERT),
-            (self.beside_sentinels, BESIDE_SENTINELS),
-        ];
+        let insists = [(self.allow_revert, ALLOW_REVERT), (self.beside_sentinels, BESIDE_SENTINELS)];
         let insists = insists.into_iter().filter(|(is_given, _)| *is_given);
         let insists = insists.map(|(_, option)| format!(" {option}"));
         let keep = self.keep_foreign_keys.then(|| " --keep-foreign-keys".to_owned());
-        let proxies = self
-            .ignore_proxy
-            .iter()
-            .map(|proxy| format!(" {}", shell::option("--ignore-proxy", proxy)));
+        let proxies = self.ignore_proxy.iter().map(|proxy| format!(" {}", shell::option("--ignore-proxy", proxy)));
         let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
-        let filled = self
-            .fill
-            .iter()
-            .map(|pool| format!(" {}", shell::option("--fill", pool)));
+        let filled = self.fill.iter().map(|pool| format!(" {}", shell::option("--fill", pool)));
         let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
         self.only_args() + &rest
     }
@@ -177,9 +165,6 @@ mod tests {
             ..PlanOptions::default()
         };
         let typed = options.with_options(&nodes, "cfgserver apply fleet.toml --revision 7", &options.apply_args());
-        assert_eq!(
-            typed,
-            "cfgserver apply --node n1:26379 fleet.toml --only sessions --prune 2 --revision 7"
-        );
+        assert_eq!(typed, "cfgserver apply --node n1:26379 fleet.toml --only sessions --prune 2 --revision 7");
     }
 }

@@ -73,16 +73,11 @@ pub fn import(files: &[ProxyFile], known: &ImportContext) -> ProxyImport {
 fn named(differing: &[ValueChange]) -> String {
     const NAMED_MAX: usize = 2;
     let value = |text: &str| {
-        if text.is_empty() {
-            "none".to_owned()
-        } else {
-            text.to_owned()
-        }
+        if text.is_empty() { "none".to_owned() } else { text.to_owned() }
     };
     let shown = differing.iter().take(NAMED_MAX);
-    let mut shown: Vec<String> = shown
-        .map(|values| format!("{}: {} and {}", values.name, value(&values.from), value(&values.to)))
-        .collect();
+    let mut shown: Vec<String> =
+        shown.map(|values| format!("{}: {} and {}", values.name, value(&values.from), value(&values.to))).collect();
     if differing.len() > NAMED_MAX {
         shown.push(format!("{} more", differing.len() - NAMED_MAX));
     }
@@ -147,14 +142,8 @@ impl<'a> Importer<'a> {
             |text| Distribution::from_name(text).ok_or_else(|| format!("its distribution '{text}' is unknown"));
         let rules = RingConfig {
             hash: option("hash").map(hash).transpose()?.unwrap_or_default(),
-            distribution: option("distribution")
-                .map(distribution)
-                .transpose()?
-                .unwrap_or_default(),
-            hash_tag: option("hash_tag")
-                .map(HashTag::new)
-                .transpose()
-                .map_err(|error| error.to_string())?,
+            distribution: option("distribution").map(distribution).transpose()?.unwrap_or_default(),
+            hash_tag: option("hash_tag").map(HashTag::new).transpose().map_err(|error| error.to_string())?,
         };
         let mut servers = Vec::new();
         for group in &pool.groups {
@@ -186,16 +175,10 @@ impl<'a> Importer<'a> {
         let name = GroupName::new(group).map_err(|error| error.to_string())?;
         let is_known = self.known.cluster.groups.contains_key(&name) || self.known.sentinel.groups.contains_key(&name);
         if !is_known {
-            return Err(format!(
-                "group {name} is not in the cluster: import its sentinel.conf as well"
-            ));
+            return Err(format!("group {name} is not in the cluster: import its sentinel.conf as well"));
         }
         self.take_over(&name);
-        Ok(PoolServer {
-            name: ServerName::new(group).map_err(|error| error.to_string())?,
-            weight: 1,
-            group: name,
-        })
+        Ok(PoolServer { name: ServerName::new(group).map_err(|error| error.to_string())?, weight: 1, group: name })
     }
 
     fn server(&mut self, pool: &PoolName, server: &ProxyServer, addresses: &[Address]) -> Result<PoolServer, String> {
@@ -226,10 +209,7 @@ impl<'a> Importer<'a> {
         }
         Ok(PoolServer {
             name,
-            weight: server
-                .weight
-                .parse()
-                .map_err(|_| format!("a weight is too large: {}", server.weight))?,
+            weight: server.weight.parse().map_err(|_| format!("a weight is too large: {}", server.weight))?,
             group,
         })
     }
@@ -238,12 +218,7 @@ impl<'a> Importer<'a> {
     /// it.
     fn take_over(&mut self, name: &GroupName) {
         let (known, fleet) = (self.known, &mut self.imported.fleet);
-        if let Some(group) = known
-            .sentinel
-            .groups
-            .get(name)
-            .filter(|_| !known.cluster.groups.contains_key(name))
-        {
+        if let Some(group) = known.sentinel.groups.get(name).filter(|_| !known.cluster.groups.contains_key(name)) {
             fleet.groups.entry(name.clone()).or_insert_with(|| group.clone());
         }
     }
@@ -284,10 +259,7 @@ impl<'a> Importer<'a> {
     /// contains one.
     fn note_password(&mut self, name: &PoolName, pool: &FilePool, servers: &[PoolServer]) {
         let is_new = |server: &PoolServer| self.imported.fleet.groups.contains_key(&server.group);
-        let has_password = pool
-            .options
-            .get("redis_auth")
-            .is_some_and(|password| !password.is_empty());
+        let has_password = pool.options.get("redis_auth").is_some_and(|password| !password.is_empty());
         let note = format!(
             "pool {name}: its servers require a password (redis_auth), which must be kept in a separate file: add auth-pass = \
              {{ file = \"FILE\" }} to [pools.{name}]"
@@ -312,10 +284,7 @@ impl<'a> Importer<'a> {
                 groups.any(|group| group.instances.contains(address))
             };
             let is_known = self.known.cluster.groups.contains_key(name)
-                || group
-                    .instances
-                    .iter()
-                    .any(|address| known.contains(address) || in_cluster(address));
+                || group.instances.iter().any(|address| known.contains(address) || in_cluster(address));
             if !is_known {
                 fleet.groups.entry(name.clone()).or_insert_with(|| group.clone());
             }

@@ -48,22 +48,12 @@ impl ParsedFleet {
     /// Returns the file and line of the element at key path `part`, or of its closest enclosing
     /// element.
     pub fn location(&self, part: &[String]) -> Option<&(String, usize)> {
-        (1..=part.len())
-            .rev()
-            .find_map(|length| self.places.get(&part[..length]))
+        (1..=part.len()).rev().find_map(|length| self.places.get(&part[..length]))
     }
 }
 
-const TOP: [&str; 8] = [
-    "cluster",
-    "zones",
-    "regions",
-    "defaults",
-    "pools",
-    "groups",
-    redis_clusters::SECTION,
-    joined::SECTION,
-];
+const TOP: [&str; 8] =
+    ["cluster", "zones", "regions", "defaults", "pools", "groups", redis_clusters::SECTION, joined::SECTION];
 const GROUP: [&str; 2] = ["instances", "redis"];
 
 /// Returns the keys allowed in each kind of section, labelled as in the manual. Most sections also
@@ -88,22 +78,14 @@ pub fn parse(files: &[SourceFile]) -> Result<ParsedFleet, Vec<FleetFileError>> {
         let name = file.path.display().to_string();
         match encoding::read(&file.content) {
             Ok(text) => texts.push((file, name, text)),
-            Err(fault) => reader.faults.push(FleetFileError {
-                file: name,
-                line: fault.line,
-                fault: fault.to_string(),
-            }),
+            Err(fault) => reader.faults.push(FleetFileError { file: name, line: fault.line, fault: fault.to_string() }),
         }
     }
     let mut tables = Vec::new();
     for (file, name, text) in &texts {
         let folder = file.path.parent().unwrap_or(file.path.as_path());
         let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
-        let source = FileContext {
-            name,
-            line_ends,
-            folder,
-        };
+        let source = FileContext { name, line_ends, folder };
         match DeTable::parse(text) {
             Ok(table) => tables.push((source, table.into_inner())),
             Err(error) => {
@@ -162,11 +144,7 @@ struct FleetParser {
 
 impl FleetParser {
     fn fault(&mut self, source: &FileContext<'_>, at: usize, fault: impl Into<String>) {
-        self.faults.push(FleetFileError {
-            file: source.name.to_owned(),
-            line: source.line(at),
-            fault: fault.into(),
-        });
+        self.faults.push(FleetFileError { file: source.name.to_owned(), line: source.line(at), fault: fault.into() });
     }
 
     /// Records the location of an element. Reports an error and returns `false` if it is already
@@ -174,11 +152,7 @@ impl FleetParser {
     fn note(&mut self, source: &FileContext<'_>, at: usize, part: &[&str]) -> bool {
         let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
         if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
-            self.fault(
-                source,
-                at,
-                format!("{} is already defined at {file}:{line}", part.join(" ")),
-            );
+            self.fault(source, at, format!("{} is already defined at {file}:{line}", part.join(" ")));
             return false;
         }
         self.parsed.places.insert(part, source.place(at));
@@ -232,10 +206,7 @@ impl FleetParser {
         for entry in entries(redis) {
             if redis_settings::find(&entry.option).is_none() && table::row(&entry.option).is_some() {
                 let section = part[..part.len() - 1].join(".");
-                let fault = format!(
-                    "{} is a group setting, not a Redis setting: put it under [{section}]",
-                    entry.name
-                );
+                let fault = format!("{} is a group setting, not a Redis setting: put it under [{section}]", entry.name);
                 self.fault(source, entry.at, fault);
                 continue;
             }
@@ -260,11 +231,7 @@ impl FleetParser {
                     }
                 }
                 Some(_) => {}
-                None => self.fault(
-                    source,
-                    entry.at,
-                    format!("{}: expected a string or a number", entry.name),
-                ),
+                None => self.fault(source, entry.at, format!("{}: expected a string or a number", entry.name)),
             }
         }
         settings
@@ -334,9 +301,7 @@ impl FleetParser {
     }
 
     fn cluster(&mut self, source: &FileContext<'_>, at: usize, value: &DeValue<'_>) {
-        let id = text(value)
-            .filter(|id| !id.is_empty())
-            .map(|id| id.to_ascii_lowercase());
+        let id = text(value).filter(|id| !id.is_empty()).map(|id| id.to_ascii_lowercase());
         match (&self.parsed.fleet.cluster, id) {
             (_, None) => self.fault(source, at, "cluster: expected a prefix of the cluster id"),
             (Some(known), Some(id)) if *known != id => {
@@ -444,8 +409,7 @@ impl FleetParser {
         if self.faults.is_empty() {
             return Ok(self.parsed);
         }
-        self.faults
-            .sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
+        self.faults.sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
         Err(self.faults)
     }
 }

@@ -108,10 +108,7 @@ fn request(options: &PlanOptions, parsed: &ParsedFleet) -> FleetRequest {
 }
 
 fn file_name(path: &Path) -> String {
-    path.file_name()
-        .unwrap_or(path.as_os_str())
-        .to_string_lossy()
-        .into_owned()
+    path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 
 fn print_refusals(
@@ -129,10 +126,7 @@ fn print_refusals(
             complain!("cfgserver: {files} is for cluster {wanted}, and {node} belongs to {id}.");
         } else {
             let text = show_refusal(refusal, parsed.location(&refusal.place), &files);
-            complain!(
-                "{}",
-                options.with_options(nodes, &text, &options.only_args()).trim_end()
-            );
+            complain!("{}", options.with_options(nodes, &text, &options.only_args()).trim_end());
         }
     });
 }
@@ -151,19 +145,14 @@ fn is_complete(plan: &FleetPlan) -> bool {
 /// Fetches the plan for a request. With `--allow-revert`, drops the refusal of a superseded file.
 async fn plan_for(node: &mut NodeClient, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
     let mut plan = with_spinner("computing the plan", node.plan(request)).await?;
-    plan.refused
-        .retain(|refusal| !(options.allow_revert && is_reverting(refusal)));
+    plan.refused.retain(|refusal| !(options.allow_revert && is_reverting(refusal)));
     Ok(plan)
 }
 
 /// Returns the exit code for a plan that is not refused: `DONE` if nothing remains to do, otherwise
 /// `LEFT`.
 fn left(plan: &FleetPlan) -> u8 {
-    if !has_leftovers(plan) && (plan.applied || plan.changes.is_empty()) {
-        EXIT_OK
-    } else {
-        EXIT_PENDING
-    }
+    if !has_leftovers(plan) && (plan.applied || plan.changes.is_empty()) { EXIT_OK } else { EXIT_PENDING }
 }
 
 /// Prints what the files would change; returns the exit code.
@@ -285,11 +274,7 @@ fn accepted(plan: &FleetPlan) -> String {
     if std::io::stdout().is_terminal() {
         return format!("\nAccepted (revision {revision}). Ctrl-C stops watching; the changes continue.\n");
     }
-    format!(
-        "{} accepted revision={revision} changes={}\n",
-        utc(Clock::start().wall()),
-        plan.changes.len()
-    )
+    format!("{} accepted revision={revision} changes={}\n", utc(Clock::start().wall()), plan.changes.len())
 }
 
 /// Formats a timestamp such as `2026-03-14T02:14:07Z`.
@@ -357,10 +342,7 @@ impl FleetRequests for NodeClient {
 
     async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T> {
         let with_names = [words, &["NAMES"]].concat();
-        let fleet = match self
-            .query_document(ask::request(&with_names), "the node's fleet")
-            .await?
-        {
+        let fleet = match self.query_document(ask::request(&with_names), "the node's fleet").await? {
             // Retry without NAMES, which older nodes do not support.
             Err(_) => self.query_document(ask::request(words), "the node's fleet").await?,
             fleet => fleet,
@@ -389,15 +371,9 @@ impl FleetRequests for NodeClient {
         if ended.is_empty() {
             return Vec::new();
         }
-        let groups = self
-            .fleet::<Fleet>(&["CFG", "FLEET"])
-            .await
-            .map(|fleet| fleet.groups)
-            .unwrap_or_default();
+        let groups = self.fleet::<Fleet>(&["CFG", "FLEET"]).await.map(|fleet| fleet.groups).unwrap_or_default();
         let stays = |one: &&PendingInstanceChange| {
-            groups
-                .get(&one.group)
-                .is_some_and(|group| group.instances.contains(&one.instance))
+            groups.get(&one.group).is_some_and(|group| group.instances.contains(&one.instance))
         };
         ended.into_iter().filter(stays).map(|one| one.group.clone()).collect()
     }
@@ -478,9 +454,7 @@ impl FleetRequests for NodeClient {
                                 false => "has not finished its initial sync",
                             };
                             let mut rows = planned.iter().flat_map(|status| &status.groups);
-                            let waits = rows
-                                .find(|row| row.group == group.as_str())
-                                .and_then(|row| row.waits.first());
+                            let waits = rows.find(|row| row.group == group.as_str()).and_then(|row| row.waits.first());
                             let why = waits.map_or_else(String::new, |why| format!("{why}: "));
                             nodes.print_error(&format!(
                                 "cfgserver: {group}: {instance} {what}: {why}cfgserver maintenance {}",
@@ -512,10 +486,7 @@ fn show_joined(joined: &[&PendingInstanceChange], left: usize, json: bool) {
         return;
     }
     if std::io::stdout().is_terminal() {
-        return say(&format!(
-            "{} joined or left, {left} remaining\n",
-            count_have(joined.len() as u64, "instance")
-        ));
+        return say(&format!("{} joined or left, {left} remaining\n", count_have(joined.len() as u64, "instance")));
     }
     let time = utc(Clock::start().wall());
     for instance in joined {

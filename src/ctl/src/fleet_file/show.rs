@@ -48,11 +48,7 @@ pub fn show_plan(plan: &FleetPlan, files: &str, detail: PlanDetail) -> String {
     // Suggest `--revision` only if it overrides every refusal. Other refusals print their own command.
     let is_open = plan.refused.iter().all(|refusal| refusal.option == ALLOW_REVERT);
     if !plan.changes.is_empty() && is_open {
-        _ = writeln!(
-            text,
-            "To apply exactly this plan: cfgserver apply {files} --revision {}",
-            plan.revision
-        );
+        _ = writeln!(text, "To apply exactly this plan: cfgserver apply {files} --revision {}", plan.revision);
     }
     text
 }
@@ -113,30 +109,18 @@ fn changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> Option<String> 
     text.push('\n');
     let kinds = [(pools, "pool"), (clusters, "Redis Cluster")].into_iter();
     for ([changed, added, removed], noun) in kinds.filter(|(numbers, _)| *numbers != [0, 0, 0]) {
-        _ = writeln!(
-            text,
-            "{} to change, {added} to add, {removed} to remove.",
-            count(changed as u64, noun)
-        );
+        _ = writeln!(text, "{} to change, {added} to add, {removed} to remove.", count(changed as u64, noun));
     }
     match number(FleetPlanLine::is_setting) {
         0 => {}
         some => _ = write!(text, "{} to change. ", count(some as u64, "setting")),
     }
-    let is_added = |change: &FleetPlanLine| {
-        matches!(
-            change,
-            FleetPlanLine::AddGroup { .. } | FleetPlanLine::SplitGroup { .. }
-        )
-    };
+    let is_added =
+        |change: &FleetPlanLine| matches!(change, FleetPlanLine::AddGroup { .. } | FleetPlanLine::SplitGroup { .. });
     let added = number(is_added);
     let removed = number(|change| matches!(change, FleetPlanLine::RemoveGroup { .. }));
     let moved = number(|change| matches!(change, FleetPlanLine::ChangeInstances { .. }));
-    _ = write!(
-        text,
-        "{} to change, {added} to add, {removed} to remove.",
-        count(moved as u64, "group")
-    );
+    _ = write!(text, "{} to change, {added} to add, {removed} to remove.", count(moved as u64, "group"));
     Some(text)
 }
 
@@ -155,54 +139,25 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
                 }
             },
             FleetPlanLine::RemovePool { pool } => _ = writeln!(text, "- pool {pool}"),
-            FleetPlanLine::AddRedisCluster {
-                name,
-                shards,
-                nodes,
-                spares,
-                mode,
-            } => {
+            FleetPlanLine::AddRedisCluster { name, shards, nodes, spares, mode } => {
                 let [shards, nodes, spares] = [(shards, "shard"), (nodes, "node"), (spares, "spare")]
                     .map(|(number, noun)| count(*number as u64, noun));
-                let observed = if *mode == GroupMode::Observe {
-                    " (observe mode)"
-                } else {
-                    ""
-                };
+                let observed = if *mode == GroupMode::Observe { " (observe mode)" } else { "" };
                 _ = writeln!(text, "+ redis cluster {name}: {shards}, {nodes}, {spares}{observed}");
             }
             FleetPlanLine::ChangeRedisCluster { name, values } => {
                 let values: Vec<String> = values.iter().map(shown).collect();
                 _ = writeln!(text, "~ redis cluster {name}: {}", values.join("; "));
             }
-            FleetPlanLine::ReshapeRedisCluster {
-                name,
-                shards_before,
-                shards,
-                lines,
-            } => {
-                let before = if shards_before == shards {
-                    String::new()
-                } else {
-                    format!("{shards_before} -> ")
-                };
-                _ = writeln!(
-                    text,
-                    "~ redis cluster {name}: {before}{}",
-                    count(*shards as u64, "shard")
-                );
+            FleetPlanLine::ReshapeRedisCluster { name, shards_before, shards, lines } => {
+                let before = if shards_before == shards { String::new() } else { format!("{shards_before} -> ") };
+                _ = writeln!(text, "~ redis cluster {name}: {before}{}", count(*shards as u64, "shard"));
                 lines.iter().for_each(|line| _ = writeln!(text, "    {line}"));
             }
             FleetPlanLine::RemoveRedisCluster { name } => _ = writeln!(text, "- redis cluster {name}"),
-            FleetPlanLine::JoinPools {
-                name,
-                pools: [one, other],
-                regions: [here, there],
-                fill,
-            } => {
-                let (mark, fill) = fill.as_ref().map_or(('~', String::new()), |pool| {
-                    ('+', format!("; {pool} gets an initial sync"))
-                });
+            FleetPlanLine::JoinPools { name, pools: [one, other], regions: [here, there], fill } => {
+                let (mark, fill) =
+                    fill.as_ref().map_or(('~', String::new()), |pool| ('+', format!("; {pool} gets an initial sync")));
                 _ = writeln!(
                     text,
                     "{mark} joined {name}: {one} in {here} (authoritative) with {other} in {there}{fill}"
@@ -221,41 +176,22 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
                     put_examples(text, several.iter().map(ToString::to_string).collect(), detail);
                 }
             },
-            FleetPlanLine::AddGroup {
-                group,
-                primary,
-                replicas,
-                mode,
-            } => {
+            FleetPlanLine::AddGroup { group, primary, replicas, mode } => {
                 let replicas: Vec<String> = replicas.iter().map(|replica| format!("   {replica}")).collect();
-                let mode = if *mode == GroupMode::Observe {
-                    "   observe mode"
-                } else {
-                    ""
-                };
+                let mode = if *mode == GroupMode::Observe { "   observe mode" } else { "" };
                 added.push(format!("{group}   {primary} (primary){}{mode}", replicas.concat()));
             }
-            FleetPlanLine::ChangeInstances {
-                group,
-                leaving,
-                joining,
-                ..
-            } => moved.push(moves(group, leaving, joining)),
-            FleetPlanLine::SplitGroup {
-                group, from, instances, ..
-            } => {
+            FleetPlanLine::ChangeInstances { group, leaving, joining, .. } => {
+                moved.push(moves(group, leaving, joining))
+            }
+            FleetPlanLine::SplitGroup { group, from, instances, .. } => {
                 let instances: Vec<String> = instances.iter().map(|instance| format!("   {instance}")).collect();
                 parted.push(format!("{group}   from {from}{}", instances.concat()));
             }
             FleetPlanLine::RemoveGroup { group } => removed.push(group.to_string()),
         }
     }
-    let all = [
-        ('~', moved, ": instances"),
-        ('+', added, ""),
-        ('+', parted, " with their keys"),
-        ('-', removed, ""),
-    ];
+    let all = [('~', moved, ": instances"), ('+', added, ""), ('+', parted, " with their keys"), ('-', removed, "")];
     for (mark, groups, what) in all {
         if !groups.is_empty() {
             let noun = if groups.len() == 1 { "group" } else { "groups" };
@@ -288,18 +224,11 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
     let mut parted = BTreeSet::new();
     for change in &plan.changes {
         let (new, bytes) = match change {
-            FleetPlanLine::ChangeInstances {
-                joining,
-                bytes,
-                switches: moves,
-                ..
-            } => {
+            FleetPlanLine::ChangeInstances { joining, bytes, switches: moves, .. } => {
                 switches += u64::from(*moves);
                 (joining, bytes)
             }
-            FleetPlanLine::SplitGroup {
-                from, instances, bytes, ..
-            } => {
+            FleetPlanLine::SplitGroup { from, instances, bytes, .. } => {
                 parted.insert(from);
                 (instances, bytes)
             }
@@ -310,11 +239,7 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
     }
     if copies > 0 {
         let size = format_large_size(data).map_or_else(String::new, |size| format!(", {size}"));
-        _ = writeln!(
-            text,
-            "    resyncs    {}{size}, one at a time per host",
-            count(copies, "full resync")
-        );
+        _ = writeln!(text, "    resyncs    {}{size}, one at a time per host", count(copies, "full resync"));
     }
     if switches > 0 {
         let primaries = count(switches, "primary");
@@ -324,15 +249,8 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         );
     }
     if !parted.is_empty() {
-        let groups = count_with_verb(
-            parted.len() as u64,
-            "group",
-            ["is split in two", "are each split in two"],
-        );
-        _ = writeln!(
-            text,
-            "    splits     {groups}, all at once, no writes lost, clients wait up to 0.1 s"
-        );
+        let groups = count_with_verb(parted.len() as u64, "group", ["is split in two", "are each split in two"]);
+        _ = writeln!(text, "    splits     {groups}, all at once, no writes lost, clients wait up to 0.1 s");
         text.push_str("    proxies    restart twice: for the names, and for the new primaries\n");
     }
 }
@@ -349,11 +267,7 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
         let instances = count_with_verb(leaving, "old instance", ["keeps its", "keep their"]);
         lines.push(format!("{instances} memory until stopped (cfgserver status unused)."));
     }
-    if plan
-        .changes
-        .iter()
-        .any(|change| matches!(change, FleetPlanLine::SplitGroup { .. }))
-    {
+    if plan.changes.iter().any(|change| matches!(change, FleetPlanLine::SplitGroup { .. })) {
         lines.push(
             "Each half of a split group starts with all of the data: memory is freed as keys are deleted.".to_owned(),
         );
@@ -447,20 +361,13 @@ pub fn show_mode_differences(shown: &FleetPlan, applied: &FleetPlan) -> String {
     let managed = only_in(shown, applied);
     if let Some(first) = managed.first() {
         let more = unless_zero(managed.len() as u64 - 1, |more| format!(" and {more} more"));
-        _ = writeln!(
-            text,
-            "Sentinels no longer monitor {first}{more}: the nodes have taken over."
-        );
+        _ = writeln!(text, "Sentinels no longer monitor {first}{more}: the nodes have taken over.");
     }
     let observed = only_in(applied, shown);
     let mut watched = applied.sentinels.clone();
     watched.retain(|group, _| observed.contains(group));
     if !watched.is_empty() {
-        _ = writeln!(
-            text,
-            "{}: observe mode, so the nodes perform no failovers.",
-            describe_sentinels(&watched)
-        );
+        _ = writeln!(text, "{}: observe mode, so the nodes perform no failovers.", describe_sentinels(&watched));
     }
     text
 }
@@ -484,19 +391,12 @@ fn put_rest(text: &mut String, plan: &FleetPlan, files: &str, detail: PlanDetail
             );
         }
         let discard = discard_options(&plan.holding);
-        _ = writeln!(
-            text,
-            "  To revert them:     cfgserver apply {files} --overwrite{discard}"
-        );
+        _ = writeln!(text, "  To revert them:     cfgserver apply {files} --overwrite{discard}");
     }
     if !plan.unfinished.is_empty() {
         text.push_str("\nApplied, but still in progress\n");
         let line = |waits: &cfgserver_maintenance::fleet::PendingInstanceChange| {
-            let what = if waits.leaves {
-                "has not left yet"
-            } else {
-                "has not finished its initial sync"
-            };
+            let what = if waits.leaves { "has not left yet" } else { "has not finished its initial sync" };
             format!("{}   {} {what}", waits.group, waits.instance)
         };
         put_examples(text, plan.unfinished.iter().map(line).collect(), detail);

@@ -27,15 +27,13 @@ pub(super) fn normalize_key(key: &str) -> String {
 
 /// The entries of a table in the order of the file.
 pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<TomlEntry<'a>> {
-    let entry = |(key, value): (
-        &'a toml::Spanned<std::borrow::Cow<'a, str>>,
-        &'a toml::Spanned<DeValue<'a>>,
-    )| TomlEntry {
-        option: normalize_key(key.get_ref()),
-        name: key.get_ref().trim(),
-        at: key.span().start,
-        value: value.get_ref(),
-    };
+    let entry =
+        |(key, value): (&'a toml::Spanned<std::borrow::Cow<'a, str>>, &'a toml::Spanned<DeValue<'a>>)| TomlEntry {
+            option: normalize_key(key.get_ref()),
+            name: key.get_ref().trim(),
+            at: key.span().start,
+            value: value.get_ref(),
+        };
     let mut entries: Vec<TomlEntry<'a>> = table.iter().map(entry).collect();
     entries.sort_by_key(|entry| entry.at);
     entries
@@ -74,26 +72,17 @@ pub(super) fn yes_or_no(value: &DeValue<'_>) -> Result<bool, String> {
 pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     let wrong = || "expected a list of strings".to_owned();
     match value {
-        DeValue::String(text) => Ok(text
-            .split([',', ' '])
-            .map(str::trim)
-            .filter(|text| !text.is_empty())
-            .map(str::to_owned)
-            .collect()),
-        DeValue::Array(items) => items
-            .iter()
-            .map(|item| text(item.get_ref()).ok_or_else(wrong))
-            .collect(),
+        DeValue::String(text) => {
+            Ok(text.split([',', ' ']).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect())
+        }
+        DeValue::Array(items) => items.iter().map(|item| text(item.get_ref()).ok_or_else(wrong)).collect(),
         _ => Err(wrong()),
     }
 }
 
 /// Parses a group's non-empty list of instances, each `IP:PORT` or `NAME:PORT`.
 pub(super) fn endpoints(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
-    let place = |text: String| {
-        text.parse()
-            .map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"))
-    };
+    let place = |text: String| text.parse().map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"));
     let places: Vec<Endpoint> = texts(value)?.into_iter().map(place).collect::<Result<_, String>>()?;
     match places.is_empty() {
         true => Err("expected at least one instance, as \"IP:PORT\"".to_owned()),
@@ -141,9 +130,7 @@ pub(super) fn read(row: &SettingSpec, value: &DeValue<'_>, folder: &Path) -> Res
             return Err("expected the new name of each command: { CONFIG = \"...\" }".to_owned());
         };
         let rename = |entry: super::table::TomlEntry<'_>| {
-            let to = text(entry.value)
-                .filter(|to| !to.is_empty())
-                .ok_or("expected the name of a command")?;
+            let to = text(entry.value).filter(|to| !to.is_empty()).ok_or("expected the name of a command")?;
             let command = entry.name.to_owned();
             Ok(Setting::RenameCommand { command, to })
         };

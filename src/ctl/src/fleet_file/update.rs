@@ -78,13 +78,7 @@ struct FleetFileEditor<'a> {
 
 impl<'a> FleetFileEditor<'a> {
     fn new(file: &'a Fleet, wanted: &'a Fleet) -> Self {
-        Self {
-            file,
-            wanted,
-            inline: new_inline_groups(wanted, file),
-            seen: BTreeSet::new(),
-            sections: BTreeSet::new(),
-        }
+        Self { file, wanted, inline: new_inline_groups(wanted, file), seen: BTreeSet::new(), sections: BTreeSet::new() }
     }
 
     fn change(&mut self, document: &mut FleetDocument) {
@@ -138,22 +132,14 @@ impl<'a> FleetFileEditor<'a> {
         for (name, config) in clusters.filter(|(name, _)| !self.file.redis_clusters.contains_key(*name)) {
             add(None, &redis_cluster_section(name, config));
         }
-        for (name, pools) in self
-            .wanted
-            .joined
-            .iter()
-            .filter(|(name, _)| !self.file.joined.contains_key(*name))
-        {
+        for (name, pools) in self.wanted.joined.iter().filter(|(name, _)| !self.file.joined.contains_key(*name)) {
             add(None, &joined_section(name, pools));
         }
         // A group that is defined only through a pool's server needs a new section when it gets its own settings.
         for (name, group) in &self.wanted.groups {
             let known = self.file.groups.get(name).filter(|_| !self.sections.contains(name));
             if known.is_some_and(|known| known.own != group.own) {
-                add(
-                    groups.or(pools),
-                    &settings_section(&["groups", name.as_str()], &group.own),
-                );
+                add(groups.or(pools), &settings_section(&["groups", name.as_str()], &group.own));
             }
         }
     }
@@ -161,12 +147,8 @@ impl<'a> FleetFileEditor<'a> {
     /// Updates the `zones` or `regions` section.
     fn lists(&mut self, name: &'static str, section: &mut Item, file: &NamedLists, wanted: &NamedLists) {
         let is_first = self.seen.insert(name);
-        let [file, wanted] = [file, wanted].map(|lists| {
-            lists
-                .iter()
-                .map(|(name, of)| (name.clone(), list(of)))
-                .collect::<BTreeMap<_, _>>()
-        });
+        let [file, wanted] = [file, wanted]
+            .map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect::<BTreeMap<_, _>>());
         change(section, &file, &wanted, is_first);
     }
 
@@ -177,12 +159,7 @@ impl<'a> FleetFileEditor<'a> {
             let (file, wanted) = (editor.file.pools.get(&name)?, editor.wanted.pools.get(&name)?);
             let none = SettingOverrides::default();
             let settings = |fleet: &'a Fleet| fleet.pool_settings.get(&name);
-            own(
-                pool,
-                settings(editor.file).unwrap_or(&none),
-                settings(editor.wanted).unwrap_or(&none),
-                true,
-            );
+            own(pool, settings(editor.file).unwrap_or(&none), settings(editor.wanted).unwrap_or(&none), true);
             change(pool, &pool_values(file).collect(), &pool_values(wanted).collect(), true);
             clients(pool, file, wanted);
             editor.servers(pool, &name, file, wanted);
@@ -193,8 +170,7 @@ impl<'a> FleetFileEditor<'a> {
     /// Updates the group sections. Returns the keys of groups that no longer exist.
     fn groups(&mut self, section: &mut Item) -> Vec<String> {
         let names = section.as_table_like().map(keys).unwrap_or_default();
-        self.sections
-            .extend(names.iter().filter_map(|name| GroupName::new(name.trim()).ok()));
+        self.sections.extend(names.iter().filter_map(|name| GroupName::new(name.trim()).ok()));
         self.parts(section, |editor, key, group| {
             let name = GroupName::new(key.trim()).ok()?;
             let (file, wanted) = (editor.file.groups.get(&name)?, editor.wanted.groups.get(&name)?);
@@ -210,12 +186,7 @@ impl<'a> FleetFileEditor<'a> {
             let [file, wanted] = [editor.file, editor.wanted].map(|fleet| fleet.redis_clusters.get(key.trim()));
             let (file, wanted) = file.zip(wanted)?;
             own(cluster, &file.overrides(), &wanted.overrides(), true);
-            change(
-                cluster,
-                &redis_cluster_values(file).collect(),
-                &redis_cluster_values(wanted).collect(),
-                true,
-            );
+            change(cluster, &redis_cluster_values(file).collect(), &redis_cluster_values(wanted).collect(), true);
             Some(())
         })
     }
@@ -253,12 +224,10 @@ impl<'a> FleetFileEditor<'a> {
             return;
         };
         let order =
-            wanted.servers.iter().map(
-                |server| match file.servers.iter().position(|known| known.name == server.name) {
-                    Some(at) => ListSlot::Existing(at),
-                    None => ListSlot::New(server_entry(wanted, server, &self.inline)),
-                },
-            );
+            wanted.servers.iter().map(|server| match file.servers.iter().position(|known| known.name == server.name) {
+                Some(at) => ListSlot::Existing(at),
+                None => ListSlot::New(server_entry(wanted, server, &self.inline)),
+            });
         let order: Vec<ListSlot> = order.collect();
         let change = |at: usize, item: &mut Item| {
             let known = &file.servers[at];
@@ -328,25 +297,14 @@ fn own(section: &mut Item, file: &SettingOverrides, wanted: &SettingOverrides, m
     change(section, &values(file), &values(wanted), may_add);
     // Match by canonical name, because the file may use a Redis setting's old name.
     let is_it = |key: &str, name: &str| redis_settings::find(&normalize_key(key)).is_some_and(|row| row.name == name);
-    part(
-        section,
-        "redis",
-        redis_values(file),
-        redis_values(wanted),
-        may_add,
-        is_it,
-    );
+    part(section, "redis", redis_values(file), redis_values(wanted), may_add, is_it);
 }
 
 fn clients(pool: &mut Item, file: &PoolConfig, wanted: &PoolConfig) {
     if wanted.clients.is_empty() {
         return remove(pool, "clients");
     }
-    let is_it = |key: &str, range: &str| {
-        key.trim()
-            .parse::<ClientRange>()
-            .is_ok_and(|key| key.to_string() == range)
-    };
+    let is_it = |key: &str, range: &str| key.trim().parse::<ClientRange>().is_ok_and(|key| key.to_string() == range);
     part(pool, "clients", client_values(file), client_values(wanted), true, is_it);
 }
 

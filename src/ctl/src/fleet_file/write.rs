@@ -24,10 +24,7 @@ pub(super) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
 
 /// A TOML section after an empty line, as text that can be appended to any file.
 fn section<K: AsRef<str>>(path: &[&str], options: impl IntoIterator<Item = (K, Value)>) -> String {
-    let mut table: Table = options
-        .into_iter()
-        .map(|(key, value)| (key.as_ref().to_owned(), value))
-        .collect();
+    let mut table: Table = options.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value)).collect();
     table.decor_mut().set_prefix("\n");
     for key in path.iter().rev() {
         table = Table::from_iter([(*key, Item::Table(table))]);
@@ -88,9 +85,7 @@ pub(super) type InlineGroups<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
 /// files already describe.
 pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> InlineGroups<'a> {
     let groups = fleet.groups.iter();
-    let own = groups
-        .map(|(name, group)| (name, values(&group.own)))
-        .collect::<BTreeMap<_, _>>();
+    let own = groups.map(|(name, group)| (name, values(&group.own))).collect::<BTreeMap<_, _>>();
     let mut inline = inline_groups(fleet, &own, &TomlSettings::new());
     for (name, pool) in &known.pools {
         let stays = |server: &&PoolServer| pool.servers.iter().any(|known| known.name == server.name);
@@ -145,19 +140,13 @@ fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &TomlSe
     let Some(group) = fleet.groups.get(name) else { return };
     let instances = (!group.instances.is_empty()).then(|| ("instances", list(&group.endpoints())));
     let path = ["groups", name.as_str()];
-    *text += &section(
-        &path,
-        instances.into_iter().chain(in_order(&values(&group.own), common)),
-    );
+    *text += &section(&path, instances.into_iter().chain(in_order(&values(&group.own), common)));
     *text += &redis_section(&path, &group.own);
 }
 
 pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClusterConfig) -> String {
     let settings = in_order(&values(&config.overrides()), &TomlSettings::new());
-    let (path, options) = (
-        ["redis-clusters", name.as_str()],
-        redis_cluster_values(config).chain(settings),
-    );
+    let (path, options) = (["redis-clusters", name.as_str()], redis_cluster_values(config).chain(settings));
     section(&path, options) + &redis_section(&path, &config.overrides())
 }
 
@@ -170,14 +159,8 @@ pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator
         ("replace-after", replace_after.map(|after| after.to_string().into())),
         ("shards", config.shape.shards.map(toml_number)),
         ("replicas", config.shape.replicas.map(toml_number)),
-        (
-            "remove-first",
-            (!config.remove_first.is_empty()).then(|| list(&config.remove_first)),
-        ),
-        (
-            "migration-rate",
-            config.migration.rate.map(|rate| rate.to_string().into()),
-        ),
+        ("remove-first", (!config.remove_first.is_empty()).then(|| list(&config.remove_first))),
+        ("migration-rate", config.migration.rate.map(|rate| rate.to_string().into())),
         ("migrate-key-by-key", config.migration.key_by_key.then(|| true.into())),
     ];
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
@@ -200,9 +183,7 @@ pub(super) fn redis_values(own: &SettingOverrides) -> Vec<(String, Value)> {
 /// The clients of a pool, with their rights.
 pub(super) fn client_values(pool: &PoolConfig) -> Vec<(String, Value)> {
     let clients = pool.clients.iter();
-    clients
-        .map(|(range, rights)| (range.to_string(), rights.word().into()))
-        .collect()
+    clients.map(|(range, rights)| (range.to_string(), rights.word().into())).collect()
 }
 
 /// Returns the groups to write inline in their server entry: those that are named after the server,
@@ -219,11 +200,7 @@ fn inline_groups<'a>(
     let mut inline = BTreeMap::new();
     for (name, pool) in &fleet.pools {
         for server in &pool.servers {
-            let Some(group) = fleet
-                .groups
-                .get(&server.group)
-                .filter(|group| !group.instances.is_empty())
-            else {
+            let Some(group) = fleet.groups.get(&server.group).filter(|group| !group.instances.is_empty()) else {
                 continue;
             };
             let is_named_after = name.group_name_for(&server.name).as_ref() == Ok(&server.group);
@@ -275,10 +252,7 @@ pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static s
         ("hash-tag", rules.hash_tag.as_ref().map(|tag| tag.as_str().into())),
         ("read-replicas", Some(reads.read_replicas.into())),
         ("max-replica-lag-bytes", Some(toml_number(reads.max_replica_lag_bytes))),
-        (
-            "read-return-after-seconds",
-            Some(toml_number(reads.read_return_after_seconds)),
-        ),
+        ("read-return-after-seconds", Some(toml_number(reads.read_return_after_seconds))),
         ("min-replicas-to-read", Some(toml_number(reads.min_replicas_to_read))),
         ("requests-per-second", requests.map(toml_number)),
     ];
@@ -287,11 +261,8 @@ pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static s
 
 /// The values that are not inherited, in the order of the table of settings.
 fn in_order(values: &TomlSettings, inherited: &TomlSettings) -> Vec<(&'static str, Value)> {
-    let own = TABLE
-        .iter()
-        .filter_map(|row| Some((row.name, values.get(row.name)?.clone())));
-    own.filter(|(name, value)| !is_same(inherited.get(name), Some(value)))
-        .collect()
+    let own = TABLE.iter().filter_map(|row| Some((row.name, values.get(row.name)?.clone())));
+    own.filter(|(name, value)| !is_same(inherited.get(name), Some(value))).collect()
 }
 
 /// Returns the non-secret group settings in `own` as TOML text.
@@ -309,8 +280,7 @@ pub(super) fn values(own: &SettingOverrides) -> TomlSettings {
         SettingDisplayValue::Pairs(names) => Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str()))),
         SettingDisplayValue::Automatic(automatic) => automatic.to_string().into(),
     };
-    rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0)))))
-        .collect()
+    rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0))))).collect()
 }
 
 /// Returns the settings that all groups share, to be written once as defaults. Empty if the fleet
@@ -343,7 +313,5 @@ pub(super) fn list(items: &[impl ToString]) -> Value {
 
 /// TOML integers are signed, so a larger number is written as a string. The reader accepts both.
 pub fn toml_number(number: impl TryInto<i64> + ToString + Copy) -> Value {
-    number
-        .try_into()
-        .map_or_else(|_| number.to_string().into(), Value::from)
+    number.try_into().map_or_else(|_| number.to_string().into(), Value::from)
 }

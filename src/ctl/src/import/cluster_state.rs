@@ -80,9 +80,8 @@ impl ExistingGroup {
         let replicas = fields.get("replicas").unwrap_or_default();
         let replicas = replicas.split(',').filter(|text| !text.is_empty());
         let replicas: Result<_, _> = replicas.map(str::parse).collect();
-        let settings = settings::TABLE
-            .iter()
-            .filter_map(|row| Some((row.name.to_owned(), accepted(row, fields.get(row.name)?))));
+        let settings =
+            settings::TABLE.iter().filter_map(|row| Some((row.name.to_owned(), accepted(row, fields.get(row.name)?))));
         Ok(Self {
             primary: primary.ok_or(ReplyError::Malformed("a group has no address"))?,
             host: fields.get("host-name").unwrap_or_default().to_owned(),
@@ -169,10 +168,7 @@ fn put_group(text: &mut String, name: &GroupName, standing: &ExistingGroup) {
         match row.in_sentinel {
             SentinelRepresentation::Unknown | SentinelRepresentation::Monitor => {}
             _ if row.is_secret => {
-                _ = writeln!(
-                    secrets,
-                    "# sentinel {option} {name} ... (set in the cluster, but not exported)"
-                );
+                _ = writeln!(secrets, "# sentinel {option} {name} ... (set in the cluster, but not exported)");
             }
             SentinelRepresentation::Number | SentinelRepresentation::Text | SentinelRepresentation::HiddenText => {
                 _ = writeln!(text, "sentinel {option} {name} {}", quoted(value));
@@ -225,10 +221,7 @@ mod tests {
 
     #[test]
     fn an_exported_value_can_be_imported_again() {
-        let values = [
-            (&settings::DOWN_AFTER, "3", "10"),
-            (&settings::DOWN_AFTER, "5000", "5000"),
-        ];
+        let values = [(&settings::DOWN_AFTER, "3", "10"), (&settings::DOWN_AFTER, "5000", "5000")];
         for (row, value, expected) in values {
             assert_eq!(accepted(row, value), expected);
         }

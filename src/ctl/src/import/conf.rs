@@ -55,10 +55,8 @@ impl SentinelConf {
 
     /// Returns the source, turning the errors of rejected lines into notes.
     pub fn skip_refused(mut self) -> ImportSource {
-        let notes = self.errors.into_iter().map(|ConfError { at, fault }| ImportNote {
-            at,
-            text: format!("refused, {fault}"),
-        });
+        let notes =
+            self.errors.into_iter().map(|ConfError { at, fault }| ImportNote { at, text: format!("refused, {fault}") });
         self.source.notes.extend(notes);
         self.source
     }
@@ -133,14 +131,8 @@ impl SentinelConfParser {
     fn read_file(&mut self, content: &[u8], file: Option<Arc<str>>, open: &mut IncludeLoader<'_>) {
         let content = text::decode(content);
         for (line, text) in (1..).zip(content.split(|byte| *byte == b'\n')) {
-            let line = ConfLine {
-                at: ConfLocation {
-                    file: file.clone(),
-                    line,
-                },
-                depth: self.depth,
-                text: text.to_vec(),
-            };
+            let line =
+                ConfLine { at: ConfLocation { file: file.clone(), line }, depth: self.depth, text: text.to_vec() };
             match split(text) {
                 Ok(words) if words.is_empty() => {}
                 Ok(words) if words[0].eq_ignore_ascii_case(b"include") => self.include(&line, &words[1..], open),
@@ -152,10 +144,7 @@ impl SentinelConfParser {
 
     fn include(&mut self, line: &ConfLine, values: &[Bytes], open: &mut IncludeLoader<'_>) {
         let [path] = values else {
-            return self.refuse(
-                line,
-                format!("include: wrong number of arguments{}", comment_hint(values)),
-            );
+            return self.refuse(line, format!("include: wrong number of arguments{}", comment_hint(values)));
         };
         let opened = match std::str::from_utf8(path) {
             _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => {
@@ -193,9 +182,7 @@ impl SentinelConfParser {
     fn lose(&mut self, line: &ConfLine) {
         let text = String::from_utf8_lossy(&line.text);
         if text.to_ascii_lowercase().contains("monitor") {
-            let words = text
-                .split(char::is_whitespace)
-                .map(|word| word.trim_matches(['"', '\'']));
+            let words = text.split(char::is_whitespace).map(|word| word.trim_matches(['"', '\'']));
             self.lost.extend(words.map(str::to_owned));
         }
     }
@@ -281,14 +268,8 @@ impl SentinelConfParser {
                 if text.is_empty() || text.starts_with(b"#") {
                     continue;
                 }
-                let at = ConfLocation {
-                    file: Some(name.clone()),
-                    line: number,
-                };
-                let words: Vec<&[u8]> = text
-                    .split(|byte| *byte == b' ')
-                    .filter(|word| !word.is_empty())
-                    .collect();
+                let at = ConfLocation { file: Some(name.clone()), line: number };
+                let words: Vec<&[u8]> = text.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).collect();
                 let done = match words.split_first() {
                     Some((&b"user", words)) => self.users.define(words),
                     _ => Err("not a user definition".to_owned()),
@@ -305,9 +286,7 @@ impl SentinelConfParser {
         let read = group_name(&values[0])
             .and_then(|name| Ok((name, SentinelGroupBuilder::from_monitor_line(&values[1..], line.depth)?)));
         let done = read.and_then(|(name, group)| match self.groups.get_mut(&name) {
-            Some(known) => known
-                .merge_duplicate(group)
-                .map_err(|fault| format!("monitor: group {name} {fault}")),
+            Some(known) => known.merge_duplicate(group).map_err(|fault| format!("monitor: group {name} {fault}")),
             None => {
                 self.groups.insert(name, group);
                 Ok(())
@@ -389,9 +368,7 @@ impl SentinelConfParser {
         SentinelConf {
             source: ImportSource {
                 groups,
-                refused: refused
-                    .map(|(name, faults)| RefusedGroup { name, errors: faults })
-                    .collect(),
+                refused: refused.map(|(name, faults)| RefusedGroup { name, errors: faults }).collect(),
                 users: self.users.into_users(),
                 required_password: self.required_password,
                 notes: self.notes,

@@ -81,9 +81,7 @@ pub(super) fn directive(name: &[u8]) -> Option<(SentinelDirective, RangeInclusiv
 /// Returns the numeric settings that every Sentinel has, sorted by name.
 pub(super) fn numeric_settings() -> Vec<&'static SettingSpec> {
     let rows = settings::TABLE.iter().copied();
-    let mut numbers: Vec<_> = rows
-        .filter(|row| row.in_sentinel == SentinelRepresentation::Number)
-        .collect();
+    let mut numbers: Vec<_> = rows.filter(|row| row.in_sentinel == SentinelRepresentation::Number).collect();
     numbers.sort_by_key(|row| row.name);
     numbers
 }
@@ -335,20 +333,12 @@ mod tests {
     fn each_directive_is_found() {
         for name in IRRELEVANT {
             assert_eq!(redis_directive_note(name), Some(IGNORED), "{name}");
-            assert!(
-                redis_settings::find(name).is_none(),
-                "{name} is in the other table as well"
-            );
+            assert!(redis_settings::find(name).is_none(), "{name} is in the other table as well");
         }
         for name in ["maxmemory", "slave-priority", "unixsocket"] {
             assert_eq!(redis_directive_note(name), Some(IGNORED), "{name}");
         }
-        assert!(
-            VARIADIC
-                .iter()
-                .chain(TWO_ARGS)
-                .all(|name| redis_directive_note(name).is_some())
-        );
+        assert!(VARIADIC.iter().chain(TWO_ARGS).all(|name| redis_directive_note(name).is_some()));
         assert_eq!(redis_directive_note("dance"), None);
         assert_eq!(redis_directive_note("tls-port"), Some(TLS));
     }

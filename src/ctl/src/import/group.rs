@@ -118,8 +118,7 @@ impl SentinelGroupBuilder {
         // During an unfinished failover, Sentinel also lists the promoted instance as a replica.
         self.replicas.remove(&self.primary);
         if !self.renamed.is_empty() {
-            self.settings
-                .insert(RENAME_COMMAND.name, ImportValue::RenamedCommands(self.renamed));
+            self.settings.insert(RENAME_COMMAND.name, ImportValue::RenamedCommands(self.renamed));
         }
         self.notes.dedup();
         SentinelGroup {
@@ -163,9 +162,7 @@ pub(super) fn convert_number(row: &SettingSpec, number: u64, notes: &mut Vec<Str
         _ => {
             let counts = GroupConfig::EFFECTIVE_DOWN_AFTER_MS_MIN;
             if name == DOWN_AFTER.name && number < counts {
-                notes.push(format!(
-                    "{name}: values below {counts} milliseconds are treated as {counts}"
-                ));
+                notes.push(format!("{name}: values below {counts} milliseconds are treated as {counts}"));
             }
             Ok(number)
         }

@@ -32,10 +32,7 @@ impl SentinelGroup {
         let mut fault = None;
         let mut untold = Vec::new();
         for row in numeric_settings() {
-            match fields
-                .number(row.name)
-                .map(|number| convert_number(row, number, &mut notes))
-            {
+            match fields.number(row.name).map(|number| convert_number(row, number, &mut notes)) {
                 Some(Ok(number)) => settings.push((row.name, ImportValue::Plain(number.to_string()))),
                 Some(Err(why)) => fault = Some(why),
                 None => untold.push(row.name),
@@ -84,8 +81,7 @@ impl SentinelGroup {
     pub fn complete(&mut self, replicas: &Reply, sentinels: &Reply) -> Result<(), ReplyError> {
         for entry in list(replicas, "SENTINEL REPLICAS did not return a list")? {
             let place = place(&Fields::parse(entry)?);
-            self.replicas
-                .push(place.ok_or(ReplyError::Malformed("a replica has no address"))?);
+            self.replicas.push(place.ok_or(ReplyError::Malformed("a replica has no address"))?);
         }
         self.replicas.sort();
         self.sentinels = list(sentinels, "SENTINEL SENTINELS did not return a list")?.len();

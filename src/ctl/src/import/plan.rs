@@ -126,22 +126,13 @@ impl ImportPlan {
                 let changes: Vec<_> = change(standing, MODE.name, &to).into_iter().collect();
                 GroupPlan {
                     name: name.to_string(),
-                    change: if changes.is_empty() {
-                        ImportChange::Nothing
-                    } else {
-                        ImportChange::Set(changes)
-                    },
+                    change: if changes.is_empty() { ImportChange::Nothing } else { ImportChange::Set(changes) },
                     primary: Some(standing.primary_endpoint()),
                     ..GroupPlan::default()
                 }
             })
             .collect();
-        Self {
-            left_out: all - groups.len(),
-            groups,
-            users: Vec::new(),
-            notes: Vec::new(),
-        }
+        Self { left_out: all - groups.len(), groups, users: Vec::new(), notes: Vec::new() }
     }
 
     /// Whether any group or user is refused.
@@ -184,12 +175,8 @@ impl ImportPlan {
 
     /// Removes the refused groups and users from the plan, and returns their names.
     pub fn skip_refused(&mut self) -> Vec<String> {
-        let groups = self
-            .groups
-            .extract_if(.., |group| matches!(group.change, ImportChange::Refused(_)));
-        let users = self
-            .users
-            .extract_if(.., |user| matches!(user.change, UserChange::Refused(_)));
+        let groups = self.groups.extract_if(.., |group| matches!(group.change, ImportChange::Refused(_)));
+        let users = self.users.extract_if(.., |user| matches!(user.change, UserChange::Refused(_)));
         let names = groups.map(|group| group.name);
         names.chain(users.map(|user| user.name.to_string())).collect()
     }
@@ -215,11 +202,7 @@ impl ImportPlan {
 impl GroupPlan {
     fn refused(group: &RefusedGroup) -> Self {
         let faults: Vec<_> = group.errors.iter().map(ToString::to_string).collect();
-        Self {
-            name: group.name.clone(),
-            change: ImportChange::Refused(faults.join("; ")),
-            ..Self::default()
-        }
+        Self { name: group.name.clone(), change: ImportChange::Refused(faults.join("; ")), ..Self::default() }
     }
 
     /// Turns a node's error reply to one of this group's requests into advice, if it is about a
@@ -314,12 +297,7 @@ fn decide(
             settings.push((REFUSED_AFTER.name, ImportValue::Plain("0".to_owned())));
         }
         let instead_of = standing.map(ExistingGroup::primary_endpoint);
-        let new = NewGroup {
-            primary,
-            quorum,
-            settings,
-            replaces: instead_of,
-        };
+        let new = NewGroup { primary, quorum, settings, replaces: instead_of };
         let refusal = standing.and_then(|standing| stays_elsewhere(standing, &new, options));
         return refusal.map_or(ImportChange::Monitor(new), ImportChange::Refused);
     };
@@ -351,11 +329,7 @@ fn change(standing: &ExistingGroup, option: &'static str, to: &ImportValue) -> O
         ImportValue::RenamedCommands(names) => ImportValue::RenamedCommands(renamed(from, names)),
         other => other.clone(),
     };
-    (!same).then(|| SettingChange {
-        option,
-        from: printable(from),
-        to,
-    })
+    (!same).then(|| SettingChange { option, from: printable(from), to })
 }
 
 /// Returns the command renames `to`, plus entries that undo the renames found only in the cluster's
@@ -409,9 +383,7 @@ fn stays_elsewhere(standing: &ExistingGroup, new: &NewGroup, options: &ImportOpt
     } else {
         "which the cluster does not know"
     };
-    Some(format!(
-        "the cluster has it at {from}, and the source at {primary}, {why} (--replace removes and re-adds it)"
-    ))
+    Some(format!("the cluster has it at {from}, and the source at {primary}, {why} (--replace removes and re-adds it)"))
 }
 
 /// Lowers a quorum that exceeds the number of nodes to their majority, since no failover could ever

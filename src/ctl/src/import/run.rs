@@ -170,10 +170,7 @@ fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
         return Ok(EXIT_OK);
     }
     let first = if failed > 0 { "fix the errors above, then " } else { "" };
-    say(&format!(
-        "The import is incomplete ({}): {first}run the command again.\n",
-        again.summary()
-    ));
+    say(&format!("The import is incomplete ({}): {first}run the command again.\n", again.summary()));
     Ok(EXIT_FAILED)
 }
 
@@ -210,19 +207,13 @@ async fn read_source(import: &ImportJob) -> anyhow::Result<ImportSource> {
 async fn find_tls(mut source: ImportSource) -> ImportSource {
     let primaries: Vec<_> = source.groups.iter().map(|group| group.primary.clone()).collect();
     let behind_tls = tls_only::among(&primaries).await;
-    let speak_tls = source
-        .groups
-        .iter_mut()
-        .filter(|group| behind_tls.contains(&group.primary));
+    let speak_tls = source.groups.iter_mut().filter(|group| behind_tls.contains(&group.primary));
     speak_tls.for_each(|group| group.use_tls("its primary accepts only TLS"));
     source
 }
 
 async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
-    let mut link = sentinel
-        .login
-        .dial_kind(SENTINEL_PROBE_COMMAND, &sentinel.address, CONNECT_TIMEOUT)
-        .await?;
+    let mut link = sentinel.login.dial_kind(SENTINEL_PROBE_COMMAND, &sentinel.address, CONNECT_TIMEOUT).await?;
     let masters = call(&mut link, &[request(["SENTINEL", "MASTERS"])]).await?;
     let mut live = read_masters(&masters[0])?;
     for groups in live.chunks_mut(GROUPS_AT_ONCE) {
@@ -239,15 +230,10 @@ async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
         }
         let sentinels = call(&mut link, &sentinels).await?;
         for (group, (replicas, sentinels)) in groups.iter_mut().zip(replicas.iter().zip(&sentinels)) {
-            group
-                .complete(replicas, sentinels)
-                .with_context(|| format!("group {}", group.name))?;
+            group.complete(replicas, sentinels).with_context(|| format!("group {}", group.name))?;
         }
     }
-    Ok(ImportSource {
-        groups: live,
-        ..ImportSource::default()
-    })
+    Ok(ImportSource { groups: live, ..ImportSource::default() })
 }
 
 async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<RedisReply>> {
@@ -324,10 +310,7 @@ impl ImportRequests for NodeClient {
             let words: Vec<Bytes> = user.request().into_iter().map(Bytes::from).collect();
             let answers = call(&mut self.link, &[words]).await;
             let answers = answers.with_context(|| {
-                format!(
-                    "user {} may or may not have been imported: run the command again",
-                    user.name
-                )
+                format!("user {} may or may not have been imported: run the command again", user.name)
             })?;
             match error_text(&answers[0]) {
                 None => say(&format!("user {}: done\n", user.name)),

@@ -27,10 +27,7 @@ pub(super) fn checked(conf: SentinelConf, path: &Path) -> anyhow::Result<ImportS
         let lines = faults.iter().take(FAULTS_SHOWN).map(|fault| fault.in_file(&shown));
         let mut lines: Vec<String> = lines.collect();
         if faults.len() > FAULTS_SHOWN {
-            lines.push(format!(
-                "{} refused",
-                count_are((faults.len() - FAULTS_SHOWN) as u64, "more line")
-            ));
+            lines.push(format!("{} refused", count_are((faults.len() - FAULTS_SHOWN) as u64, "more line")));
         }
         anyhow::anyhow!(lines.join("\ncfgserver: "))
     })
@@ -68,10 +65,7 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
     for part in pattern.components() {
         let part = part.as_os_str();
         found = match is_pattern(part.as_bytes()) {
-            true => found
-                .iter()
-                .flat_map(|folder| entries(folder, part.as_bytes()))
-                .collect(),
+            true => found.iter().flat_map(|folder| entries(folder, part.as_bytes())).collect(),
             false => found.iter().map(|folder| folder.join(part)).collect(),
         };
     }
@@ -100,24 +94,14 @@ mod tests {
     #[test]
     fn a_pattern_matches_files_in_order_and_may_match_none() {
         let folder = tempfile::tempdir().unwrap();
-        for name in [
-            "b/20.conf",
-            "b/10.conf",
-            "b/.hidden.conf",
-            "b/10.conf.old",
-            "c/30.conf",
-            "b/40.conf/x",
-        ] {
+        for name in ["b/20.conf", "b/10.conf", "b/.hidden.conf", "b/10.conf.old", "c/30.conf", "b/40.conf/x"] {
             let file = folder.path().join(name);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, name).unwrap();
         }
         let found = |pattern: &str| -> Vec<String> {
             let files = included(&folder.path().join(pattern)).unwrap();
-            files
-                .iter()
-                .map(|file| String::from_utf8(file.content.clone()).unwrap())
-                .collect()
+            files.iter().map(|file| String::from_utf8(file.content.clone()).unwrap()).collect()
         };
         assert_eq!(found("b/*.conf"), ["b/10.conf", "b/20.conf"]);
         assert_eq!(found("[bc]/?0.conf"), ["b/10.conf", "b/20.conf", "c/30.conf"]);

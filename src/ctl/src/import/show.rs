@@ -59,10 +59,7 @@ impl ImportPlan {
         let left = unless_zero(left.count() as u64, |left| format!(", {left} not imported (--users)"));
         format!(
             "{groups}; users: {to_set} to set, {} unchanged{left}",
-            self.users
-                .iter()
-                .filter(|user| user.is_done() && user.change != UserChange::LeaveOpen)
-                .count()
+            self.users.iter().filter(|user| user.is_done() && user.change != UserChange::LeaveOpen).count()
         )
     }
 }
@@ -71,10 +68,9 @@ fn show_user(text: &mut String, user: &UserPlan) {
     let UserPlan { name, shown, .. } = user;
     _ = match &user.change {
         UserChange::Nothing => writeln!(text, "= user {name}: nothing to do"),
-        UserChange::Keep => writeln!(
-            text,
-            "= user {name}: differs in the cluster and is left unchanged (--secrets overwrites it)"
-        ),
+        UserChange::Keep => {
+            writeln!(text, "= user {name}: differs in the cluster and is left unchanged (--secrets overwrites it)")
+        }
         UserChange::LeaveOpen => writeln!(
             text,
             "= user {name}: {} is not imported, because the cluster serves unauthenticated clients, which would be locked out \
@@ -121,10 +117,7 @@ fn show_group(text: &mut String, group: &GroupPlan) {
     }
     if group.sentinels > 0 {
         let all = group.sentinels + 1;
-        _ = writeln!(
-            text,
-            "    Sentinels monitoring it: {all}; stop them all before switching to manage mode"
-        );
+        _ = writeln!(text, "    Sentinels monitoring it: {all}; stop them all before switching to manage mode");
     }
     for note in &group.notes {
         _ = writeln!(text, "    note: {note}");
@@ -132,10 +125,7 @@ fn show_group(text: &mut String, group: &GroupPlan) {
 }
 
 fn listed(settings: &[(&'static str, ImportValue)]) -> String {
-    let shown: Vec<_> = settings
-        .iter()
-        .map(|(option, value)| format!("{option} {value}"))
-        .collect();
+    let shown: Vec<_> = settings.iter().map(|(option, value)| format!("{option} {value}")).collect();
     shown.join(", ")
 }
 

@@ -54,9 +54,7 @@ fn having(group: &str, primary: &str, settings: &[(&str, &str)]) -> ClusterState
         host: String::new(),
         primary: at(primary),
         replicas: BTreeSet::from([at("10.9.9.9:6379")]),
-        settings: settings
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-            .collect(),
+        settings: settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
     };
     present.groups.insert(name(group), standing);
     present
@@ -68,10 +66,7 @@ fn change(text: &str, present: &ClusterState, options: &ImportOptions) -> Import
 }
 
 fn in_mode(mode: GroupMode) -> ImportOptions {
-    ImportOptions {
-        mode: Some(mode),
-        ..ImportOptions::default()
-    }
+    ImportOptions { mode: Some(mode), ..ImportOptions::default() }
 }
 
 const ONE: &str = "sentinel monitor a 10.0.0.1 6379 2\n";

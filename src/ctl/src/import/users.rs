@@ -73,8 +73,7 @@ impl SourceUsers {
     pub fn plan(&self, present: &Users, secrets: SecretPolicy) -> Vec<UserPlan> {
         let (default, others): (Vec<_>, Vec<_>) = self.0.iter().partition(|(name, _)| **name == UserName::default());
         let all = others.into_iter().chain(default);
-        all.map(|(name, wanted)| UserPlan::new(name, wanted, present, secrets))
-            .collect()
+        all.map(|(name, wanted)| UserPlan::new(name, wanted, present, secrets)).collect()
     }
 }
 
@@ -94,30 +93,18 @@ impl UserPlan {
                 (change, masked(&wanted))
             }
         };
-        Self {
-            name: name.clone(),
-            directive,
-            change,
-            rules: rules.clone(),
-            shown,
-        }
+        Self { name: name.clone(), directive, change, rules: rules.clone(), shown }
     }
 
     /// Whether nothing needs to be sent for this user.
     pub fn is_done(&self) -> bool {
-        matches!(
-            self.change,
-            UserChange::Nothing | UserChange::Keep | UserChange::LeaveOpen
-        )
+        matches!(self.change, UserChange::Nothing | UserChange::Keep | UserChange::LeaveOpen)
     }
 
     /// Returns the `ACL SETUSER` command for this user.
     pub fn request(&self) -> Vec<String> {
         let words = ["ACL", "SETUSER", self.name.as_str()].into_iter();
-        words
-            .chain(self.rules.iter().map(AclRule::as_str))
-            .map(str::to_owned)
-            .collect()
+        words.chain(self.rules.iter().map(AclRule::as_str)).map(str::to_owned).collect()
     }
 
     /// Whether this changes the default user, so that unauthenticated clients lose permissions.
@@ -142,10 +129,7 @@ pub fn leave_open(plans: &mut [UserPlan], present: &Users) {
 
 /// Returns the user without its `sanitize-payload` flag, which nodes ignore.
 fn without_payload(user: &User) -> User {
-    User {
-        payload: PayloadSanitization::Unset,
-        ..user.clone()
-    }
+    User { payload: PayloadSanitization::Unset, ..user.clone() }
 }
 
 /// Formats a user's rules with the password hashes masked.
@@ -175,10 +159,7 @@ impl UserLines {
 
     /// Returns an empty set for the users of an ACL file, which replace all other user directives.
     pub(super) fn of_acl_file() -> Self {
-        Self {
-            in_acl_file: true,
-            ..Self::default()
-        }
+        Self { in_acl_file: true, ..Self::default() }
     }
 
     /// Defines a user from the arguments of a `user` directive. Fails on a duplicate.
@@ -195,14 +176,11 @@ impl UserLines {
     pub(super) fn into_users(self) -> SourceUsers {
         let directive = if self.in_acl_file { "aclfile" } else { "user" };
         let defined = self.defined.into_iter();
-        let mut users: BTreeMap<_, _> = defined
-            .map(|(name, rules)| (name, SourceUser { directive, rules }))
-            .collect();
+        let mut users: BTreeMap<_, _> = defined.map(|(name, rules)| (name, SourceUser { directive, rules })).collect();
         if let (Some(password), Ok(reset)) = (self.password, AclRule::new(b"resetpass")) {
-            users.entry(UserName::default()).or_insert(SourceUser {
-                directive: "requirepass",
-                rules: vec![reset, password],
-            });
+            users
+                .entry(UserName::default())
+                .or_insert(SourceUser { directive: "requirepass", rules: vec![reset, password] });
         }
         SourceUsers(users)
     }
@@ -235,9 +213,7 @@ pub fn read_users(reply: &Reply) -> Result<Users, ReplyError> {
             _ => return Err(malformed),
         };
         let (name, rules) = read.map_err(|_| malformed.clone())?;
-        let user = users
-            .preview_rules(&name, &rules, &PermissiveVocabulary)
-            .map_err(|_| malformed)?;
+        let user = users.preview_rules(&name, &rules, &PermissiveVocabulary).map_err(|_| malformed)?;
         // ACL LIST always includes the default user, so count it as configured only if it was modified.
         let untouched = name == UserName::default() && without_payload(&user) == User::unrestricted();
         if !untouched {

@@ -48,19 +48,13 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
         let (Ok(name), Ok(shown)) = (GroupName::new(&name), GroupName::new(&group.name)) else {
             continue;
         };
-        wanted
-            .groups
-            .insert(name.clone(), FleetGroup::new(address.map(Into::into), settings.into()));
+        wanted.groups.insert(name.clone(), FleetGroup::new(address.map(Into::into), settings.into()));
         asked_as.insert(name, shown);
     }
     if wanted.groups.is_empty() {
         return CompetingSentinels::default();
     }
-    let request = FleetRequest {
-        fleet: wanted,
-        overwrite: true,
-        ..FleetRequest::default()
-    };
+    let request = FleetRequest { fleet: wanted, overwrite: true, ..FleetRequest::default() };
     let seen = match ask(nodes, &request).await {
         Ok(seen) => seen,
         Err(error) => {
@@ -70,9 +64,7 @@ pub(super) async fn find_sentinels(nodes: &ClusterClient, plan: &ImportPlan) -> 
     };
     let shown = |name: &GroupName| asked_as.get(name).cloned();
     let watched = seen.sentinels.into_iter();
-    let watched: BTreeMap<_, _> = watched
-        .filter_map(|(name, hosts)| Some((shown(&name)?, hosts)))
-        .collect();
+    let watched: BTreeMap<_, _> = watched.filter_map(|(name, hosts)| Some((shown(&name)?, hosts))).collect();
     let unseen: Vec<GroupName> = seen.unseen_sentinels.iter().filter_map(shown).collect();
     let lines = [sentinel_conflict_warning(&watched), hidden_sentinels_warning(&unseen)];
     CompetingSentinels {
@@ -97,10 +89,7 @@ fn managed(group: &GroupPlan) -> Option<(Option<&SentinelEndpoint>, Vec<Setting>
     }
     let new = group.change.new_group()?;
     let is_managed = new.settings.contains(&(MODE.name, manage));
-    let settings = new
-        .settings
-        .iter()
-        .flat_map(|(option, value)| settings_of(option, value));
+    let settings = new.settings.iter().flat_map(|(option, value)| settings_of(option, value));
     is_managed.then(|| (Some(&new.primary), settings.collect()))
 }
 
@@ -117,10 +106,8 @@ fn settings_of(option: &str, value: &ImportValue) -> Vec<Setting> {
             chosen.map(|(_, setting)| setting.clone()).into_iter().collect()
         }
         (Some(SettingValueKind::Renamed), ImportValue::RenamedCommands(names)) => {
-            let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
-                command: command.clone(),
-                to: to.clone(),
-            });
+            let renamed =
+                names.iter().map(|(command, to)| Setting::RenameCommand { command: command.clone(), to: to.clone() });
             renamed.collect()
         }
         _ => Vec::new(),

@@ -54,25 +54,12 @@ pub(super) fn lines(keys: &[LostKey], all: bool) -> String {
     let shown = if all { keys.len() } else { KEYS_SHOWN };
     let mut text = String::new();
     for key in keys.iter().take(shown) {
-        let database = key
-            .database
-            .map_or_else(|| "?".to_owned(), |database| database.to_string());
-        let name = if key.key.is_empty() {
-            "(all keys)".to_owned()
-        } else {
-            shortened(&key.key)
-        };
-        text += &format!(
-            "    db{database} {name}: {}, last {}\n",
-            count(key.writes, "write"),
-            key.last
-        );
+        let database = key.database.map_or_else(|| "?".to_owned(), |database| database.to_string());
+        let name = if key.key.is_empty() { "(all keys)".to_owned() } else { shortened(&key.key) };
+        text += &format!("    db{database} {name}: {}, last {}\n", count(key.writes, "write"), key.last);
     }
     if keys.len() > shown {
-        text += &format!(
-            "    and {}: --full shows all\n",
-            count((keys.len() - shown) as u64, "more key")
-        );
+        text += &format!("    and {}: --full shows all\n", count((keys.len() - shown) as u64, "more key"));
     }
     text
 }
@@ -127,9 +114,7 @@ mod tests {
     #[test]
     fn writes_are_listed_by_database_and_key() {
         let mut commands = BytesMut::new();
-        for command in [
-            "SELECT 0", "SET b 1", "SET a 1", "SET a 2", "SELECT 3", "DEL a c", "FLUSHDB",
-        ] {
+        for command in ["SELECT 0", "SET b 1", "SET a 1", "SET a 2", "SELECT 3", "DEL a c", "FLUSHDB"] {
             encode_request(&command.split(' ').collect::<Vec<_>>(), &mut commands);
         }
         encode_request(&[&b"SET"[..], b"\xff", b"x\ny"], &mut commands);

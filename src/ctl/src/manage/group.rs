@@ -152,9 +152,7 @@ pub(super) fn instance(text: &str) -> Result<HostPort, String> {
 }
 
 fn assignment(text: &str) -> Result<Assignment, String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("expected KEY=VALUE, such as down-after-milliseconds=3000")?;
+    let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as down-after-milliseconds=3000")?;
     let known = || Vec::from_iter(TABLE.iter().map(|row| row.name)).join(", ");
     let row = settings::find(name.trim().replace('_', "-").as_bytes());
     let row = row.ok_or_else(|| format!("no setting is called {name}: expected one of {}", known()))?;
@@ -170,10 +168,7 @@ impl Assignments {
         all.extend(login.auth_user.clone().map(|user| ("auth-user".to_owned(), user)));
         if let Some(file) = &login.auth_pass_file {
             let password = Secret::read(file, "auth-pass-file")?;
-            all.push((
-                "auth-pass".to_owned(),
-                String::from_utf8_lossy(password.bytes()).into_owned(),
-            ));
+            all.push(("auth-pass".to_owned(), String::from_utf8_lossy(password.bytes()).into_owned()));
         }
         for assignment in &all {
             if let Err(reply) = check_setting(&assignment.0, &request(&Self::values(assignment))) {
@@ -181,9 +176,7 @@ impl Assignments {
                 let is_time = name.ends_with("-milliseconds") || name.ends_with("-timeout");
                 let ms = parse_duration(value).filter(|_| is_time);
                 let hint = ms.map(|ms| format!(": give milliseconds, as in {name}={ms}"));
-                return Err(refused(
-                    error_text(&reply).unwrap_or_default().to_owned() + &hint.unwrap_or_default(),
-                ));
+                return Err(refused(error_text(&reply).unwrap_or_default().to_owned() + &hint.unwrap_or_default()));
             }
         }
         Ok(Self(all))
@@ -198,22 +191,13 @@ impl Assignments {
     }
 
     fn words(&self) -> impl Iterator<Item = &str> {
-        self.0
-            .iter()
-            .flat_map(|one| [one.0.as_str()].into_iter().chain(Self::values(one)))
+        self.0.iter().flat_map(|one| [one.0.as_str()].into_iter().chain(Self::values(one)))
     }
 
     fn without_secrets(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| {
             let is_secret = settings::find(name.as_bytes()).is_some_and(|row| row.is_secret);
-            (
-                name.as_str(),
-                if is_secret && !value.is_empty() {
-                    "******"
-                } else {
-                    value
-                },
-            )
+            (name.as_str(), if is_secret && !value.is_empty() { "******" } else { value })
         })
     }
 
@@ -245,11 +229,7 @@ async fn find(nodes: &ClusterClient, name: &str) -> anyhow::Result<Option<Reply>
 }
 
 pub(super) async fn existing(nodes: &ClusterClient, name: &str) -> anyhow::Result<Reply> {
-    let missing = || {
-        refused(format!(
-            "there is no group {name}. To list the groups: cfgserver group list"
-        ))
-    };
+    let missing = || refused(format!("there is no group {name}. To list the groups: cfgserver group list"));
     find(nodes, name).await?.ok_or_else(missing)
 }
 
@@ -264,9 +244,7 @@ fn warnings(entry: &Reply) -> Vec<String> {
 /// Whether an entry of `SENTINEL MASTER` or `SENTINEL REPLICAS` is the instance at `place`.
 fn is_at(entry: &Reply, place: &HostPort) -> bool {
     Fields::parse(entry).is_ok_and(|fields| {
-        let is_host = ["ip", "host-name"]
-            .iter()
-            .any(|name| fields.get(name) == Some(&place.host));
+        let is_host = ["ip", "host-name"].iter().any(|name| fields.get(name) == Some(&place.host));
         is_host && fields.number("port") == Some(place.port.into())
     })
 }
@@ -283,29 +261,19 @@ pub(super) async fn has_member(
 }
 
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let (change, name, primary) = (
-        options.change.begin(operator, nodes),
-        options.name.as_str(),
-        &options.primary,
-    );
+    let (change, name, primary) = (options.change.begin(operator, nodes), options.name.as_str(), &options.primary);
     run_command(nodes, async {
         let group = GroupName::new(name).map_err(|_| refused(INVALID_GROUP_NAME))?;
         let settings = Assignments::of(&options.set, &options.login)?;
         if let Some(known) = find(nodes, name).await? {
             if !has_member(nodes, (name, &known), primary).await? {
-                return Err(refused(format!(
-                    "group {name} exists, and {primary} is not one of its instances"
-                )));
+                return Err(refused(format!("group {name} exists, and {primary} is not one of its instances")));
             }
             // Repeating the command must not repoint a group that has failed over since, so change only its settings.
             let quorum = options.quorum.map(|quorum| ("quorum".to_owned(), quorum.to_string()));
             let settings = Assignments(settings.0.into_iter().chain(quorum).collect());
             if !settings.0.is_empty() {
-                change
-                    .send(&Vec::from_iter(
-                        ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
-                    ))
-                    .await?;
+                change.send(&Vec::from_iter(["SENTINEL", "SET", name].into_iter().chain(settings.words()))).await?;
             }
             let warnings = check_instances(change, options).await;
             let document =
@@ -327,9 +295,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let quorum = options.quorum.unwrap_or(voters / 2 + 1);
         let (port, quorum_text) = (primary.port.to_string(), quorum.to_string());
         let words = ["CFG", "MONITOR", name, &primary.host, &port, &quorum_text];
-        change
-            .send(&Vec::from_iter(words.into_iter().chain(settings.words())))
-            .await?;
+        change.send(&Vec::from_iter(words.into_iter().chain(settings.words()))).await?;
         let problem = match change.is_dry_run() {
             true => None,
             false => first_contact(nodes, &group).await?,
@@ -347,11 +313,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             "group": name, "added": true, "primary": primary.to_string(), "quorum": quorum, "settings": settings.to_json(), "problem": problem,
             "timings": timings.as_ref().map(Assignments::to_json), "warnings": warnings,
         });
-        change.report(
-            document,
-            ["Added", "add"],
-            &format!("group {name} with primary {primary} and quorum {quorum}"),
-        );
+        change.report(document, ["Added", "add"], &format!("group {name} with primary {primary} and quorum {quorum}"));
         if let Some(timings) = timings.filter(|_| !options.change.json) {
             // Use stderr: scripts compare stdout with the one line above.
             nodes.print_error(&format!("In force: {}.", timings.to_text()));
@@ -365,9 +327,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 /// Returns the mistakes in the configuration of a group's instances. The group is added, so a check that fails is not the command's failure.
 async fn check_instances(change: Change<'_>, options: &AddOptions) -> Vec<String> {
     if change.is_dry_run() {
-        change
-            .nodes
-            .print_error("A dry run does not contact the instances, so their configuration is not checked.");
+        change.nodes.print_error("A dry run does not contact the instances, so their configuration is not checked.");
         return Vec::new();
     }
     let mut request = vec!["CFG", "CHECK", &options.name];
@@ -432,11 +392,7 @@ async fn is_loopback_for_a_node(nodes: &ClusterClient, primary: &HostPort) -> an
     if primary.is_loopback() {
         return Ok(true);
     }
-    if !resolve_host(&primary.host)
-        .await
-        .first()
-        .is_some_and(IpAddr::is_loopback)
-    {
+    if !resolve_host(&primary.host).await.first().is_some_and(IpAddr::is_loopback) {
         return Ok(false);
     }
     for member in node::members(nodes).await? {
@@ -494,10 +450,7 @@ async fn first_contact(nodes: &ClusterClient, group: &GroupName) -> anyhow::Resu
     if let Some(refusal @ (ConnectionRefusal::ProtectedMode | ConnectionRefusal::MaxClients)) =
         ConnectionRefusal::of(&error)
     {
-        return Ok(Some(format!(
-            "The primary {}",
-            SetupFault::Refuses(refusal).describe(group)
-        )));
+        return Ok(Some(format!("The primary {}", SetupFault::Refuses(refusal).describe(group))));
     }
     Ok(Some(match error.as_str() {
         _ if kind.requires_auth() || kind == ErrorReplyKind::WrongPassword => {
@@ -530,12 +483,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
 }
 
 fn status_of(about: StatusView, json: bool, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let options = StatusOptions {
-        about: Some(about),
-        full: true,
-        json,
-        ..StatusOptions::default()
-    };
+    let options = StatusOptions { about: Some(about), full: true, json, ..StatusOptions::default() };
     status::run(&options, nodes)
 }
 
@@ -585,11 +533,7 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let settings = Assignments::of(&options.settings, &options.login)?;
         let known = warnings(&existing(nodes, name).await?);
         let busy_ms = busy_down_after_ms(nodes, name).await;
-        change
-            .send(&Vec::from_iter(
-                ["SENTINEL", "SET", name].into_iter().chain(settings.words()),
-            ))
-            .await?;
+        change.send(&Vec::from_iter(["SENTINEL", "SET", name].into_iter().chain(settings.words()))).await?;
         let problem = match settings.quorum() {
             Some(quorum) => quorum_problem(quorum, voters(nodes).await?),
             None => None,
@@ -627,14 +571,7 @@ pub fn pause(options: &PauseOptions, operator: &Operator, nodes: &ClusterClient)
         let end = match options.for_ms {
             Some(ms) => {
                 change
-                    .send(&[
-                        "SENTINEL",
-                        "SET",
-                        name,
-                        "failover",
-                        "until",
-                        &format!("+{}s", ms.div_ceil(1_000)),
-                    ])
+                    .send(&["SENTINEL", "SET", name, "failover", "until", &format!("+{}s", ms.div_ceil(1_000))])
                     .await?;
                 format!(" for {}", format_duration(ms))
             }
@@ -644,11 +581,7 @@ pub fn pause(options: &PauseOptions, operator: &Operator, nodes: &ClusterClient)
             }
         };
         let document = json!({ "group": name, "failover": "off", "for-ms": options.for_ms });
-        Ok(change.report(
-            document,
-            ["Disabled", "disable"],
-            &format!("automatic failover of {name}{end}"),
-        ))
+        Ok(change.report(document, ["Disabled", "disable"], &format!("automatic failover of {name}{end}")))
     })
 }
 
@@ -658,10 +591,6 @@ pub fn resume(options: &ResumeOptions, operator: &Operator, nodes: &ClusterClien
         existing(nodes, name).await?;
         change.send(&["SENTINEL", "SET", name, "failover", "on"]).await?;
         let document = json!({ "group": name, "failover": "on" });
-        Ok(change.report(
-            document,
-            ["Enabled", "enable"],
-            &format!("automatic failover of {name}"),
-        ))
+        Ok(change.report(document, ["Enabled", "enable"], &format!("automatic failover of {name}")))
     })
 }

@@ -132,10 +132,7 @@ pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>
     let reply = query_member(nodes, &["CFG", "NODES"]).await?;
     let member = |entry| {
         let fields = Fields::parse(entry)?;
-        let (text, is) = (
-            |name| fields.get(name).unwrap_or_default(),
-            |name| fields.number(name) == Some(1),
-        );
+        let (text, is) = (|name| fields.get(name).unwrap_or_default(), |name| fields.number(name) == Some(1));
         anyhow::Ok(Member {
             id: fields.number("id").unwrap_or_default(),
             address: text("address").to_owned(),
@@ -149,10 +146,7 @@ pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>
             is_asked: is("me"),
         })
     };
-    replies::list(&reply, "the nodes are not a list")?
-        .iter()
-        .map(member)
-        .collect()
+    replies::list(&reply, "the nodes are not a list")?.iter().map(member).collect()
 }
 
 /// Finds a member by its id, its address or its host. `hint` ends the error if there is none.
@@ -163,9 +157,7 @@ fn named<'a>(members: &'a [Member], word: &str, hint: &str) -> anyhow::Result<&'
     };
     match Vec::from_iter(members.iter().filter(is_it))[..] {
         [member] => Ok(member),
-        [] => Err(refused(format!(
-            "there is no node {word}. To list the nodes: cfgserver node list{hint}"
-        ))),
+        [] => Err(refused(format!("there is no node {word}. To list the nodes: cfgserver node list{hint}"))),
         _ => Err(refused(format!("several nodes run on {word}: give an id"))),
     }
 }
@@ -176,11 +168,7 @@ fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyho
     if members.len() == 1 {
         return Err(refused("this is the only node. Add another first, or restore a backup"));
     }
-    let voters = Vec::from_iter(
-        members
-            .iter()
-            .filter(|member| member.id != leaving.id && member.role != "learner"),
-    );
+    let voters = Vec::from_iter(members.iter().filter(|member| member.id != leaving.id && member.role != "learner"));
     if 2 * voters.iter().filter(|member| !member.down).count() <= voters.len() {
         return Err(refused(format!(
             "without node {}, no majority would be up. Start the other nodes first; if they are lost, see cfgserver recover --help",
@@ -189,15 +177,10 @@ fn without(nodes: &ClusterClient, members: &[Member], leaving: &Member) -> anyho
     }
     if leaving.is_asked {
         if nodes.login.password.is_none() && !HostPort::parse_node(&leaving.address)?.is_loopback() {
-            return Err(refused(format!(
-                "run this on another node than {}, which is leaving",
-                leaving.id
-            )));
+            return Err(refused(format!("run this on another node than {}, which is leaving", leaving.id)));
         }
         let rest = members.iter().filter(|member| member.id != leaving.id);
-        others.addresses = rest
-            .map(|member| HostPort::parse_node(&member.address))
-            .collect::<Result<_, _>>()?;
+        others.addresses = rest.map(|member| HostPort::parse_node(&member.address)).collect::<Result<_, _>>()?;
     }
     Ok(others)
 }
@@ -225,9 +208,7 @@ pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
             ("STATE", Left, &|node| if node.down { "down" } else { "up" }.to_owned()),
             ("VERSION", Left, &|node| node.version.clone()),
         ];
-        say_document(options.json, &members, || {
-            table(&columns, &members, PlanDetail::Full, 0, "", 0)
-        })?;
+        say_document(options.json, &members, || table(&columns, &members, PlanDetail::Full, 0, "", 0))?;
         let is_well = members.iter().all(|node| !node.down) && members.iter().any(|node| node.role == "leader");
         Ok(if is_well { EXIT_OK } else { EXIT_PENDING })
     })
@@ -247,11 +228,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let newcomer = Newcomer {
             id,
             address: &options.address,
-            origin: if known.is_some() {
-                Origin::Learner
-            } else {
-                Origin::NewHost
-            },
+            origin: if known.is_some() { Origin::Learner } else { Origin::NewHost },
         };
         let joined = join(change, &members, newcomer, options.joining.timeout_ms).await?;
         Ok(joined.report(change, json!({}), ["Added", "add"], ""))
@@ -265,11 +242,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
         let others = without(nodes, &members, old)?;
         let change = options.change.begin(operator, &others);
         let subscribers = warn_of_subscribers(&others, *id).await;
-        if !change.confirm(
-            &options.confirmation,
-            "node remove",
-            &format!("Remove node {id} at {address} for good?"),
-        )? {
+        if !change.confirm(&options.confirmation, "node remove", &format!("Remove node {id} at {address} for good?"))? {
             return Ok(EXIT_FAILED);
         }
         change.send(&["CFG", "NODE", "REMOVE", &id.to_string()]).await?;
@@ -284,17 +257,10 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
 pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let old = named(
-            &members,
-            &options.member,
-            "\nTo finish an interrupted replacement: cfgserver node add HOST",
-        )?;
+        let old = named(&members, &options.member, "\nTo finish an interrupted replacement: cfgserver node add HOST")?;
         let (others, old_id) = (without(nodes, &members, old)?, old.id.to_string());
         let change = options.change.begin(operator, &others);
-        let address = options
-            .with
-            .clone()
-            .map_or_else(|| HostPort::parse_node(&old.address), Ok)?;
+        let address = options.with.clone().map_or_else(|| HostPort::parse_node(&old.address), Ok)?;
         let is_taken = |member: &&Member| {
             member.id != old.id && member.is_at(&address) || Some(member.id) == options.joining.new_id
         };
@@ -313,11 +279,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
         let newcomer = Newcomer {
             id: options.joining.new_id,
             address: &address,
-            origin: if old.is_at(&address) {
-                Origin::SameHost
-            } else {
-                Origin::NewHost
-            },
+            origin: if old.is_at(&address) { Origin::SameHost } else { Origin::NewHost },
         };
         // A running node keeps its vote until its successor has one. A dead one would only raise the majority.
         let leaves_first = old.down || newcomer.origin == Origin::SameHost;
@@ -343,12 +305,7 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
             change.send(&removal).await?;
         }
         let document = json!({ "replaced": old.id, "subscribers": subscribers });
-        let code = joined.report(
-            change,
-            document,
-            ["Replaced", "replace"],
-            &format!("node {old_id} with "),
-        );
+        let code = joined.report(change, document, ["Replaced", "replace"], &format!("node {old_id} with "));
         if !leaves_first && !joined.has_joined {
             change.tell(&format!("Then: cfgserver node remove {old_id}"));
         }
@@ -386,24 +343,13 @@ struct Joined {
 
 impl Joined {
     fn report(&self, change: Change<'_>, mut document: serde_json::Value, verbs: [&str; 2], before: &str) -> u8 {
-        let Self {
-            id,
-            address,
-            has_joined,
-        } = self;
+        let Self { id, address, has_joined } = self;
         (document["id"], document["address"], document["pending"]) = (json!(id), json!(address), json!(!has_joined));
         if *has_joined {
             return change.report(document, verbs, &format!("{before}node {id} at {address}"));
         }
-        change.report(
-            document,
-            ["Stopped waiting for", ""],
-            &format!("node {id} at {address}"),
-        );
-        change.tell(&format!(
-            "Once it runs: cfgserver node add --id {id} {}",
-            shell::word(address)
-        ));
+        change.report(document, ["Stopped waiting for", ""], &format!("node {id} at {address}"));
+        change.tell(&format!("Once it runs: cfgserver node add --id {id} {}", shell::word(address)));
         EXIT_PENDING
     }
 }
@@ -415,11 +361,7 @@ async fn join(
     new: Newcomer<'_>,
     timeout_ms: DurationMs,
 ) -> anyhow::Result<Joined> {
-    let (clock, mut id, place) = (
-        Clock::start(),
-        new.id.unwrap_or_else(|| next_id(members)),
-        new.address.to_string(),
-    );
+    let (clock, mut id, place) = (Clock::start(), new.id.unwrap_or_else(|| next_id(members)), new.address.to_string());
     let (began, mut last_reason, mut is_instructed) = (clock.now(), None, new.origin == Origin::Learner);
     // The new node may answer at an old one's address before it can forward a request.
     let mut others = change.nodes.clone();
@@ -443,10 +385,7 @@ async fn join(
             Err(error) => format!("{error:#}"),
         };
         // The instructions move a data directory away, so give them only if the leader has found no other node there.
-        if let Some(found) = reason
-            .strip_prefix(&format!("node {id} at {place}: "))
-            .filter(|_| !is_instructed)
-        {
+        if let Some(found) = reason.strip_prefix(&format!("node {id} at {place}: ")).filter(|_| !is_instructed) {
             if !found.starts_with("unreachable") && new.origin != Origin::SameHost {
                 return Err(refused(format!(
                     "{reason}. For a node that is waiting to be added, pass its id with --id"
@@ -465,27 +404,16 @@ async fn join(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    Ok(Joined {
-        id,
-        address: place,
-        has_joined,
-    })
+    Ok(Joined { id, address: place, has_joined })
 }
 
 fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>, seed: &str) -> String {
     let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
-    let settings = [
-        ("node-id", id.to_string()),
-        ("join", format!("\"{seed}\"")),
-        ("advertise", format!("\"{address}\"")),
-    ];
+    let settings =
+        [("node-id", id.to_string()), ("join", format!("\"{seed}\"")), ("advertise", format!("\"{address}\""))];
     let (mut files, mut listen) = ("", String::new());
     if origin == Origin::NewHost {
-        let any = if address.ip().is_some_and(|ip| ip.is_ipv4()) {
-            "0.0.0.0"
-        } else {
-            "[::]"
-        };
+        let any = if address.ip().is_some_and(|ip| ip.is_ipv4()) { "0.0.0.0" } else { "[::]" };
         // Peers use `listen`, or else `tls-listen`. Adding `listen` beside that one would open a plaintext port.
         listen = format!(
             "key=$(grep -oE '^ *(tls-)?listen' {config} | tr -d ' ' | sort | head -n 1); sed -i \"/^ *${{key:=listen}} *=/d\" {config}; \
@@ -495,12 +423,7 @@ fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>
         files = "Copy node.toml and the secrets that it names from another node, with their owners, and correct any other address of that host in it. ";
     }
     let names = Vec::from_iter(settings.iter().map(|(name, _)| *name)).join("|");
-    let lines = Vec::from_iter(
-        settings
-            .iter()
-            .map(|(name, value)| shell::word(format!("{name} = {value}"))),
-    )
-    .join(" ");
+    let lines = Vec::from_iter(settings.iter().map(|(name, value)| shell::word(format!("{name} = {value}")))).join(" ");
     format!(
         "{files}On {}, run as root:\n\n    \
          systemctl stop cfgserver\n    \
@@ -532,32 +455,17 @@ pub fn transfer(options: &TransferOptions, operator: &Operator, nodes: &ClusterC
     let change = options.change.begin(operator, nodes);
     run_command(nodes, async {
         let before = members(nodes).await?;
-        let mut to = options
-            .member
-            .as_ref()
-            .map(|word| named(&before, word, "").map(|member| member.id))
-            .transpose()?;
+        let mut to =
+            options.member.as_ref().map(|word| named(&before, word, "").map(|member| member.id)).transpose()?;
         let id = to.map(|id| id.to_string());
-        change
-            .send(&Vec::from_iter(
-                ["CFG", "LEADER", "TRANSFER"].into_iter().chain(id.as_deref()),
-            ))
-            .await?;
+        change.send(&Vec::from_iter(["CFG", "LEADER", "TRANSFER"].into_iter().chain(id.as_deref()))).await?;
         if to.is_none() && !change.is_dry_run() {
-            let leader = |members: &[Member]| {
-                members
-                    .iter()
-                    .find(|member| member.role == "leader")
-                    .map(|leader| leader.id)
-            };
+            let leader =
+                |members: &[Member]| members.iter().find(|member| member.role == "leader").map(|leader| leader.id);
             to = leader(&members(nodes).await?).filter(|id| Some(*id) != leader(&before));
         }
         let whom = to.map_or_else(|| "another node".to_owned(), |id| format!("node {id}"));
-        Ok(change.report(
-            json!({ "leader": to }),
-            ["Transferred", "transfer"],
-            &format!("leadership to {whom}"),
-        ))
+        Ok(change.report(json!({ "leader": to }), ["Transferred", "transfer"], &format!("leadership to {whom}")))
     })
 }
 
@@ -570,24 +478,15 @@ mod tests {
 
     /// Returns the listeners of a copied `node.toml` after the printed commands have edited it.
     fn listeners_after_edit(copied: &str) -> Vec<String> {
-        let new = Newcomer {
-            id: None,
-            address: &HostPort::parse_node("10.0.0.4:7000").unwrap(),
-            origin: Origin::NewHost,
-        };
+        let new =
+            Newcomer { id: None, address: &HostPort::parse_node("10.0.0.4:7000").unwrap(), origin: Origin::NewHost };
         let printed = start_instructions(4, new, "10.0.0.1:26379");
         let edits = printed.lines().filter(|line| line.contains("/etc/cfgserver/node.toml"));
-        let edits = Vec::from_iter(edits)
-            .join("\n")
-            .replace("/etc/cfgserver/node.toml", "$file");
+        let edits = Vec::from_iter(edits).join("\n").replace("/etc/cfgserver/node.toml", "$file");
         let script = format!("set -e; file=$(mktemp); printf %s \"$0\" >$file\n{edits}\ngrep listen $file; rm $file");
         let output = Command::new("sh").args(["-c", &script, copied]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout)
-            .unwrap()
-            .lines()
-            .map(str::to_owned)
-            .collect()
+        String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 
     #[test]
@@ -596,9 +495,6 @@ mod tests {
         assert_eq!(listeners_after_edit(plain), ["listen = '0.0.0.0:7000'"]);
         assert_eq!(listeners_after_edit(""), ["listen = '0.0.0.0:7000'"]);
         assert_eq!(listeners_after_edit(tls), ["tls-listen = '0.0.0.0:7000'"]);
-        assert_eq!(
-            listeners_after_edit(&format!("{tls}{plain}")),
-            [tls.trim_end(), "listen = '0.0.0.0:7000'"]
-        );
+        assert_eq!(listeners_after_edit(&format!("{tls}{plain}")), [tls.trim_end(), "listen = '0.0.0.0:7000'"]);
     }
 }

@@ -75,9 +75,7 @@ pub struct ForgetOptions {
 }
 
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let MemberOptions {
-        name, instance, change, ..
-    } = &options.member;
+    let MemberOptions { name, instance, change, .. } = &options.member;
     let change = change.begin(operator, nodes);
     run_command(nodes, async {
         group::existing(nodes, name).await?;
@@ -95,18 +93,14 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 }
 
 pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let MemberOptions {
-        name, instance, change, ..
-    } = &options.member;
+    let MemberOptions { name, instance, change, .. } = &options.member;
     let change = change.begin(operator, nodes);
     run_command(nodes, async {
         let primary = group::existing(nodes, name).await?;
         if change.is_dry_run() && !group::has_member(nodes, (name, &primary), instance).await? {
             return Err(refused(format!("{instance} is not an instance of {name}")));
         }
-        change
-            .send(&["CFG", "REPLICA", "REMOVE", name, &instance.to_string()])
-            .await?;
+        change.send(&["CFG", "REPLICA", "REMOVE", name, &instance.to_string()]).await?;
         finish(change, &options.member, false).await
     })
 }
@@ -123,10 +117,7 @@ pub fn forget(options: &ForgetOptions, operator: &Operator, nodes: &ClusterClien
 async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> anyhow::Result<u8> {
     let (verbs, what) = match joins {
         true => (["Added", "add"], format!("{} to {}", options.instance, options.name)),
-        false => (
-            ["Removed", "remove"],
-            format!("{} from {}", options.instance, options.name),
-        ),
+        false => (["Removed", "remove"], format!("{} from {}", options.instance, options.name)),
     };
     let is_done = change.is_dry_run()
         || !options.no_wait
@@ -135,10 +126,7 @@ async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> any
     if is_done && !change.is_dry_run() {
         let primary = group::existing(change.nodes, &options.name).await?;
         if group::has_member(change.nodes, (&options.name, &primary), &options.instance).await? != joins {
-            anyhow::bail!(
-                "the change was cancelled. By whom: cfgserver history {}",
-                shell::operand(&options.name)
-            );
+            anyhow::bail!("the change was cancelled. By whom: cfgserver history {}", shell::operand(&options.name));
         }
     }
     let document = json!({ "group": options.name, "instance": options.instance.to_string(), "pending": !is_done });
@@ -152,17 +140,12 @@ async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> any
                 }
                 mode => pause_notice(mode, Clock::start().wall()),
             };
-            notice
-                .iter()
-                .for_each(|notice| change.tell(&format!("It cannot start yet: {notice}")));
+            notice.iter().for_each(|notice| change.tell(&format!("It cannot start yet: {notice}")));
         }
         return Ok(code);
     }
     change.report(document, ["Asked to", ""], &format!("{} {what}", verbs[1]));
-    change.tell(&format!(
-        "To follow it: cfgserver maintenance --watch {}",
-        shell::operand(&options.name)
-    ));
+    change.tell(&format!("To follow it: cfgserver maintenance --watch {}", shell::operand(&options.name)));
     Ok(if options.no_wait { EXIT_OK } else { EXIT_PENDING })
 }
 
@@ -198,11 +181,7 @@ async fn wait_until_given_up(change: Change<'_>, name: &str) -> anyhow::Result<b
     let since = clock.now();
     loop {
         // A user who may not read the status can still remove an instance.
-        let Ok(group) = change
-            .nodes
-            .query_document::<GroupStatus>(&["CFG", "STATUS", name])
-            .await?
-        else {
+        let Ok(group) = change.nodes.query_document::<GroupStatus>(&["CFG", "STATUS", name]).await? else {
             return Ok(true);
         };
         let has_replicas = group.instances.iter().any(|row| !row.is_primary);
@@ -212,9 +191,7 @@ async fn wait_until_given_up(change: Change<'_>, name: &str) -> anyhow::Result<b
             return Ok(true);
         };
         if clock.now().since(since) >= BLOCKED_MS {
-            change.tell(&format!(
-                "A failover would still wait for {removed}: stop that instance."
-            ));
+            change.tell(&format!("A failover would still wait for {removed}: stop that instance."));
             return Ok(false);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

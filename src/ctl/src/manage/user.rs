@@ -64,9 +64,7 @@ enum Role {
 
 impl Role {
     fn name(self) -> String {
-        self.to_possible_value()
-            .map(|value| value.get_name().to_owned())
-            .unwrap_or_default()
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
     fn rules(self) -> impl Iterator<Item = &'static str> {
@@ -97,21 +95,13 @@ impl Role {
     fn of(line: &str) -> Option<Self> {
         fn for_commands<'a>(rules: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
             let rules = rules.map(|rule| if rule == "allcommands" { "+@all" } else { rule });
-            rules
-                .filter(|rule| rule.starts_with(['+', '-']) && *rule != "-@all")
-                .collect()
+            rules.filter(|rule| rule.starts_with(['+', '-']) && *rule != "-@all").collect()
         }
         let own = for_commands(line.split(' ').skip(2));
-        if FORMER_RUN_RULES
-            .iter()
-            .any(|rules| own == for_commands(rules.split(' ')))
-        {
+        if FORMER_RUN_RULES.iter().any(|rules| own == for_commands(rules.split(' '))) {
             return Some(Self::Run);
         }
-        Self::value_variants()
-            .iter()
-            .copied()
-            .find(|role| for_commands(role.rules()) == own)
+        Self::value_variants().iter().copied().find(|role| for_commands(role.rules()) == own)
     }
 }
 
@@ -185,9 +175,7 @@ struct User {
 
 async fn users(nodes: &ClusterClient) -> anyhow::Result<Vec<User>> {
     let reply = query_member(nodes, &["ACL", "LIST"]).await?;
-    let lines = replies::list(&reply, "the users are not a list")?
-        .iter()
-        .filter_map(|line| line.as_text());
+    let lines = replies::list(&reply, "the users are not a list")?.iter().filter_map(|line| line.as_text());
     let user = |line: &str| {
         let has = |flag| line.split(' ').skip(2).any(|word| word == flag);
         User {
@@ -220,9 +208,7 @@ pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
             ("ROLE", Left, &|user| user.role.clone()),
             ("LOGIN", Left, &login),
         ];
-        say_document(options.json, &users, || {
-            table(&columns, &users, PlanDetail::Full, 0, "", 0)
-        })?;
+        say_document(options.json, &users, || table(&columns, &users, PlanDetail::Full, 0, "", 0))?;
         Ok(EXIT_OK)
     })
 }
@@ -250,13 +236,8 @@ struct UserPassword<'a> {
 impl<'a> UserPassword<'a> {
     /// Saves a new password first: a user whose password is lost would be locked out.
     fn prepare(file: Option<&'a Path>, change: Change<'_>) -> anyhow::Result<Self> {
-        let given = file
-            .filter(|file| file.exists())
-            .map(|file| Secret::read(file, "password-file"))
-            .transpose()?;
-        let new = (given.is_none() && !change.is_dry_run())
-            .then(random::hex::<24>)
-            .transpose()?;
+        let given = file.filter(|file| file.exists()).map(|file| Secret::read(file, "password-file")).transpose()?;
+        let new = (given.is_none() && !change.is_dry_run()).then(random::hex::<24>).transpose()?;
         if let Some((file, password)) = file.zip(new.as_ref()) {
             write_password(file, password)?;
         }
@@ -277,9 +258,7 @@ impl<'a> UserPassword<'a> {
     /// Sends the request, and removes a new file if its password was certainly not set.
     async fn send(&self, change: Change<'_>, words: &[&str]) -> anyhow::Result<()> {
         let sent = change.send(words).await;
-        let is_refused = sent
-            .as_ref()
-            .is_err_and(|error| error.downcast_ref().is_some_and(is_final));
+        let is_refused = sent.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_final));
         if let Some(file) = self.created_file().filter(|_| is_refused) {
             _ = fs::remove_file(file);
         }
@@ -299,19 +278,13 @@ impl<'a> UserPassword<'a> {
 
 async fn require_user(nodes: &ClusterClient, name: &str) -> anyhow::Result<()> {
     if !users(nodes).await?.iter().any(|user| user.name == name) {
-        return Err(refused(format!(
-            "there is no user {name}. To list the users: cfgserver user list"
-        )));
+        return Err(refused(format!("there is no user {name}. To list the users: cfgserver user list")));
     }
     Ok(())
 }
 
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let (change, name, role) = (
-        options.change.begin(operator, nodes),
-        options.name.as_str(),
-        options.role,
-    );
+    let (change, name, role) = (options.change.begin(operator, nodes), options.name.as_str(), options.role);
     run_command(nodes, async {
         if users(nodes).await?.iter().any(|user| user.name == name) {
             return Err(refused(format!("user {name} exists")));
@@ -321,11 +294,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         let words = [&["ACL", "SETUSER", name, "on", &password.rule], &rules[..]].concat();
         password.send(change, &words).await?;
         let document = json!({ "user": name, "role": role.name(), "rules": rules, "password": password.shown() });
-        change.report(
-            document,
-            ["Added", "add"],
-            &format!("user {name} with the role {}", role.name()),
-        );
+        change.report(document, ["Added", "add"], &format!("user {name} with the role {}", role.name()));
         password.tell(change);
         if change.is_dry_run() && !options.change.json {
             change.tell(&format!("Its rules: {}", rules.join(" ")));
@@ -338,9 +307,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 async fn require_administrator(nodes: &ClusterClient) -> anyhow::Result<()> {
     let is_admin = |user: &User| user.name != UserName::DEFAULT && user.enabled && user.role == Role::Admin.name();
     if !users(nodes).await?.iter().any(is_admin) {
-        return Err(refused(
-            "no other user is an administrator. Add one first: cfgserver user add NAME --role admin",
-        ));
+        return Err(refused("no other user is an administrator. Add one first: cfgserver user add NAME --role admin"));
     }
     Ok(())
 }
@@ -355,15 +322,9 @@ pub fn password(options: &PasswordOptions, operator: &Operator, nodes: &ClusterC
             return Ok(EXIT_FAILED);
         }
         let password = UserPassword::prepare(options.password_file.as_deref(), change)?;
-        password
-            .send(change, &["ACL", "SETUSER", name, "resetpass", &password.rule])
-            .await?;
+        password.send(change, &["ACL", "SETUSER", name, "resetpass", &password.rule]).await?;
         let document = json!({ "user": name, "password": password.shown() });
-        change.report(
-            document,
-            ["Replaced", "replace"],
-            &format!("the password of user {name}"),
-        );
+        change.report(document, ["Replaced", "replace"], &format!("the password of user {name}"));
         password.tell(change);
         Ok(EXIT_OK)
     })
@@ -378,20 +339,14 @@ pub fn disable(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClie
             require_administrator(nodes).await?;
             question = CLOSES_DEFAULT.to_owned();
         } else if name == nodes.login.user {
-            return Err(refused(format!(
-                "you are logged in as {name}: run this as another user"
-            )));
+            return Err(refused(format!("you are logged in as {name}: run this as another user")));
         }
         if !change.confirm(&options.confirmation, "user disable", &question)? {
             return Ok(EXIT_FAILED);
         }
         change.send(&["ACL", "SETUSER", name, "off"]).await?;
         let what = format!("user {name}. Its open connections stay");
-        Ok(change.report(
-            json!({ "user": name, "enabled": false }),
-            ["Disabled", "disable"],
-            &what,
-        ))
+        Ok(change.report(json!({ "user": name, "enabled": false }), ["Disabled", "disable"], &what))
     })
 }
 
@@ -409,9 +364,7 @@ pub fn protect_local(options: &ProtectLocalOptions, operator: &Operator, nodes: 
     let change = options.change.begin(operator, nodes);
     run_command(nodes, async {
         let value = if options.off { "no" } else { "yes" };
-        change
-            .send(&["SENTINEL", "CONFIG", "SET", PROTECT_LOCAL, value])
-            .await?;
+        change.send(&["SENTINEL", "CONFIG", "SET", PROTECT_LOCAL, value]).await?;
         let what = if options.off {
             "off protect-local: every account on a node's host is an administrator"
         } else {

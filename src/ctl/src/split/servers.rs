@@ -41,10 +41,9 @@ pub(super) fn more_servers(
             repeated(pool, &servers, times, server)
         }
         Distribution::Ketama => of_ketama(pool, times, server),
-        Distribution::Random => Err(format!(
-            "pool {} distributes keys randomly, so they do not belong to any one server",
-            pool.pool
-        )),
+        Distribution::Random => {
+            Err(format!("pool {} distributes keys randomly, so they do not belong to any one server", pool.pool))
+        }
     }
 }
 
@@ -58,17 +57,12 @@ fn repeated(
     only: Option<&str>,
 ) -> Result<Vec<SplitServerEntry>, String> {
     let lengths = known.iter().map(|server| server.name.as_str().len());
-    let (shortest, longest) = (
-        lengths.clone().min().unwrap_or_default(),
-        lengths.max().unwrap_or_default(),
-    );
+    let (shortest, longest) = (lengths.clone().min().unwrap_or_default(), lengths.max().unwrap_or_default());
     let step = (longest - shortest + 1).max(2);
     let mut servers = Vec::new();
     for turn in 1..times {
         let letter = char::from(b'a' + (turn % 26) as u8);
-        let prefix: String = std::iter::once(letter)
-            .chain(std::iter::repeat_n('-', step * turn - 1))
-            .collect();
+        let prefix: String = std::iter::once(letter).chain(std::iter::repeat_n('-', step * turn - 1)).collect();
         if longest + prefix.len() > NAME_BYTES_MAX {
             return Err(format!(
                 "the server names of pool {} would become too long: split it in several steps",
@@ -99,11 +93,7 @@ fn of_ketama(pool: &Topology, times: usize, only: Option<&str>) -> Result<Vec<Sp
         groups.entry(server.group.as_str()).or_default().push(server);
     }
     if let Some(only) = only {
-        let of = pool
-            .servers
-            .iter()
-            .find(|server| server.name.as_str() == only)
-            .map(whole);
+        let of = pool.servers.iter().find(|server| server.name.as_str() == only).map(whole);
         let is_meant = |server: &&TopologyServer| Some(server.name.as_str()) == of.as_deref();
         groups.retain(|_, servers| servers.iter().any(is_meant));
     }
@@ -174,10 +164,7 @@ mod tests {
             pool: PoolName::new("p").unwrap(),
             version: 1,
             moved: 0,
-            rules: RingConfig {
-                distribution,
-                ..RingConfig::default()
-            },
+            rules: RingConfig { distribution, ..RingConfig::default() },
             servers: servers.iter().map(server).collect(),
             clients: Default::default(),
             reads: None,
@@ -187,21 +174,15 @@ mod tests {
     /// The place of each of a thousand keys, by the names before and after.
     fn ways(pool: &Topology, new: &[SplitServerEntry]) -> BTreeMap<String, Vec<String>> {
         let ring = |servers: &[(&str, u32)]| Ring::new(&pool.rules, servers.iter().copied());
-        let before: Vec<(&str, u32)> = pool
-            .servers
-            .iter()
-            .map(|server| (server.name.as_str(), server.weight))
-            .collect();
+        let before: Vec<(&str, u32)> =
+            pool.servers.iter().map(|server| (server.name.as_str(), server.weight)).collect();
         let new = new.iter().map(|server| (server.name.as_str(), server.weight));
         let after: Vec<(&str, u32)> = before.iter().copied().chain(new).collect();
         let (old, new) = (ring(&before), ring(&after));
         let mut ways: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for key in 0..1_000 {
             let key = format!("key:{key}");
-            let (from, to) = (
-                old.server_of(key.as_bytes()).unwrap(),
-                new.server_of(key.as_bytes()).unwrap(),
-            );
+            let (from, to) = (old.server_of(key.as_bytes()).unwrap(), new.server_of(key.as_bytes()).unwrap());
             let sources = ways.entry(after[to].0.to_owned()).or_default();
             if !sources.contains(&before[from].0.to_owned()) {
                 sources.push(before[from].0.to_owned());
@@ -242,10 +223,7 @@ mod tests {
         let new = more_servers(&shared, 2, None).unwrap();
         let group = |server: &SplitServerEntry| (server.name.clone(), server.group.clone());
         let groups: Vec<_> = new.iter().map(group).collect();
-        assert_eq!(
-            groups,
-            [("n3".to_owned(), None), ("n4".to_owned(), Some("p-n3".to_owned()))]
-        );
+        assert_eq!(groups, [("n3".to_owned(), None), ("n4".to_owned(), Some("p-n3".to_owned()))]);
         let refused = more_servers(&shared, 8, None).unwrap_err();
         assert!(refused.contains("with --times 4"), "{refused}");
     }

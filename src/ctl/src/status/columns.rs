@@ -81,11 +81,7 @@ fn split_to_fit(columns: &[FilledColumn], width: usize) -> Vec<Vec<&FilledColumn
         let start: usize = part.iter().map(|column| column.width + GAP.len()).sum();
         // The screen wraps the text in a last column.
         let can_wrap = index + 1 == others.len() && column.align == ColumnAlign::Left;
-        let needed = if can_wrap {
-            column.width.min(WRAPPED_WIDTH_MIN)
-        } else {
-            column.width
-        };
+        let needed = if can_wrap { column.width.min(WRAPPED_WIDTH_MIN) } else { column.width };
         if start + needed > width && part.len() > keys.len() {
             parts.push(std::mem::replace(&mut part, Vec::from_iter(keys)));
         }
@@ -157,12 +153,7 @@ mod tests {
 
     #[test]
     fn memory_has_one_unit_and_a_decimal_while_it_is_small() {
-        let shown = |memory_used, memory_limit| {
-            memory(&MemoryUse {
-                memory_used,
-                memory_limit,
-            })
-        };
+        let shown = |memory_used, memory_limit| memory(&MemoryUse { memory_used, memory_limit });
         assert_eq!(shown(0, 0), "");
         assert_eq!(shown(1_320 << 30, 2_560 << 30), "1.2 of 2.5 TiB");
         assert_eq!(shown(120 << 30, 125 << 30), "120 of 125 GiB");

@@ -17,16 +17,9 @@ const TITLE_REASON_BYTES: usize = 160;
 
 /// Formats a group's status. Only the full form has all `explained` lines from `CFG EXPLAIN`, and the hints.
 pub fn show_group(status: &GroupStatus, explained: &[String], detail: PlanDetail) -> String {
-    let servers: Vec<String> = status
-        .servers
-        .iter()
-        .map(|row| format!("{} of pool {}", row.server, row.pool))
-        .collect();
-    let servers = if servers.is_empty() {
-        "not used by any pool".to_owned()
-    } else {
-        servers.join(", ")
-    };
+    let servers: Vec<String> =
+        status.servers.iter().map(|row| format!("{} of pool {}", row.server, row.pool)).collect();
+    let servers = if servers.is_empty() { "not used by any pool".to_owned() } else { servers.join(", ") };
     let details = format!("revision {}, {servers}", status.source.revision);
     let verdict = GroupVerdict::of(status);
     let title = match &verdict {
@@ -40,18 +33,11 @@ pub fn show_group(status: &GroupStatus, explained: &[String], detail: PlanDetail
     text.push('\n');
     text.push_str(&findings(status, verdict.as_ref(), detail));
     let has_details = detail == PlanDetail::Full || verdict.is_none();
-    text.push_str(&if has_details {
-        instances(&status.instances)
-    } else {
-        instances_in_brief(status)
-    });
+    text.push_str(&if has_details { instances(&status.instances) } else { instances_in_brief(status) });
     if detail != PlanDetail::Full {
         text.push_str(&failover_in_brief(status, explained));
         let more = shell::operand_with(&status.name, "--full");
-        return format!(
-            "{}Votes, offsets and hints: cfgserver status {more}\n",
-            with_one_hint(&text, status)
-        );
+        return format!("{}Votes, offsets and hints: cfgserver status {more}\n", with_one_hint(&text, status));
     }
     text.push_str("\nFailover\n");
     for line in explained {
@@ -77,10 +63,7 @@ impl GroupVerdict {
     /// Returns `None` for a healthy group. Nodes before 0.7.0 send no `problems`.
     pub(super) fn of(status: &GroupStatus) -> Option<Self> {
         let condition = &status.condition;
-        let degraded = status
-            .confirmed_writes
-            .as_ref()
-            .map_or("", |confirmed| &confirmed.degraded);
+        let degraded = status.confirmed_writes.as_ref().map_or("", |confirmed| &confirmed.degraded);
         let is_refusal_worse = condition.health == GroupHealth::OneCopy && !status.refuses_writes.is_empty();
         let (word, why) = if status.instances.iter().any(|row| row.is_out_of_service) {
             ("UNAVAILABLE".to_owned(), condition.reason.clone())
@@ -95,10 +78,7 @@ impl GroupVerdict {
         } else if !degraded.is_empty() {
             ("DEGRADED".to_owned(), degraded.to_owned())
         } else if !status.source.is_current() {
-            (
-                "UNKNOWN".to_owned(),
-                "no failover is possible without a leader".to_owned(),
-            )
+            ("UNKNOWN".to_owned(), "no failover is possible without a leader".to_owned())
         } else {
             ("DEGRADED".to_owned(), status.problems.first()?.brief.clone())
         };
@@ -118,11 +98,7 @@ impl GroupVerdict {
 fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>, detail: PlanDetail) -> String {
     let mut lines = Vec::new();
     let in_title = |text: &str| verdict.is_some_and(|verdict| text.ends_with(verdict.short_reason()));
-    let problems: Vec<_> = status
-        .problems
-        .iter()
-        .filter(|problem| !in_title(&problem.text))
-        .collect();
+    let problems: Vec<_> = status.problems.iter().filter(|problem| !in_title(&problem.text)).collect();
     for (place, problem) in problems.iter().enumerate() {
         match problems[..place].iter().find(|earlier| earlier.text == problem.text) {
             Some(earlier) => lines.push(format!("!  {}  the same as {}\n", problem.what, earlier.what)),
@@ -132,10 +108,7 @@ fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>, detail: PlanDe
     if status.problems.is_empty() {
         let whole = verdict.filter(|verdict| !in_title(&verdict.why));
         lines.extend(whole.map(|verdict| format!("!  {}\n", verdict.why)));
-        let refusals = status
-            .refuses_writes
-            .iter()
-            .filter(|_| status.condition.health != GroupHealth::Ok);
+        let refusals = status.refuses_writes.iter().filter(|_| status.condition.health != GroupHealth::Ok);
         lines.extend(refusals.map(|reason| format!("!  refuses writes: {reason}\n")));
     }
     for warning in &status.warnings {
@@ -180,9 +153,7 @@ fn instances(rows: &[InstanceRow]) -> String {
         ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
         ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
         ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
-        ("KEYS", ColumnAlign::Right, &|row| {
-            if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))
-        }),
+        ("KEYS", ColumnAlign::Right, &|row| if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))),
         ("MEMORY", ColumnAlign::Left, &|row| if_up(row, memory(&row.memory))),
         ("VERSION", ColumnAlign::Left, &|row| row.version.clone()),
         ("STATE", ColumnAlign::Left, &state),
@@ -207,14 +178,7 @@ fn instances_in_brief(status: &GroupStatus) -> String {
         ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
         ("STATE", ColumnAlign::Left, &short_state),
     ];
-    table(
-        columns,
-        &status.instances,
-        PlanDetail::Full,
-        status.instances.len(),
-        "",
-        0,
-    )
+    table(columns, &status.instances, PlanDetail::Full, status.instances.len(), "", 0)
 }
 
 /// Returns the lines that say what happens next, if the group needs a primary, and the protection in force.
@@ -267,12 +231,7 @@ pub(super) fn state(row: &InstanceRow) -> String {
 }
 
 fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
-    let ConfirmedWrites {
-        asked,
-        in_force,
-        degraded,
-        ..
-    } = confirmed;
+    let ConfirmedWrites { asked, in_force, degraded, .. } = confirmed;
     let state = match degraded.as_str() {
         "" => format!("  confirming-replicas {asked} is in force, and a failover would wait for no instance.\n"),
         why => format!("! {why}.\n"),
@@ -289,10 +248,7 @@ fn confirmed_writes(confirmed: &ConfirmedWrites) -> String {
 
 fn cut_off(status: &GroupStatus) -> String {
     let next = match status.held_back.as_str() {
-        "" => format!(
-            "The group gets a new primary after about {}.",
-            format_duration(status.down_after_ms)
-        ),
+        "" => format!("The group gets a new primary after about {}.", format_duration(status.down_after_ms)),
         why => format!("The nodes would not fail over: {why}."),
     };
     match status.isolated_primary {

@@ -19,29 +19,15 @@ pub(super) fn group_table(rows: &[GroupLine<'_>], detail: PlanDetail, left_out: 
         ("SERVER", ColumnAlign::Left, &|(_, servers, _)| servers.join(" ")),
         ("STATE", ColumnAlign::Left, &|(row, ..)| {
             let is_degraded = row.condition.health == GroupHealth::Ok && !row.problems.is_empty();
-            if is_degraded {
-                "degraded"
-            } else {
-                health_label(row.condition.health)
-            }
-            .to_owned()
+            if is_degraded { "degraded" } else { health_label(row.condition.health) }.to_owned()
         }),
         ("PRIMARY", ColumnAlign::Left, &|(row, ..)| row.condition.primary.clone()),
-        ("REQ/S", ColumnAlign::Right, &|line| {
-            of_load(line, |load| load.requests_per_second.to_string())
-        }),
-        ("CLIENTS", ColumnAlign::Right, &|line| {
-            of_load(line, |load| load.clients.to_string())
-        }),
-        ("MEMORY", ColumnAlign::Left, &|line| {
-            of_load(line, |load| fullness(load.memory))
-        }),
+        ("REQ/S", ColumnAlign::Right, &|line| of_load(line, |load| load.requests_per_second.to_string())),
+        ("CLIENTS", ColumnAlign::Right, &|line| of_load(line, |load| load.clients.to_string())),
+        ("MEMORY", ColumnAlign::Left, &|line| of_load(line, |load| fullness(load.memory))),
         ("POOL", ColumnAlign::Left, &|(row, ..)| row.pools.join(" ")),
         ("LAST FAILOVER", ColumnAlign::Left, &|(row, ..)| {
-            row.last_switch
-                .as_ref()
-                .map(|last| last_switch(last, now))
-                .unwrap_or_default()
+            row.last_switch.as_ref().map(|last| last_switch(last, now)).unwrap_or_default()
         }),
         ("REASON", ColumnAlign::Left, &|(row, ..)| row.condition.reason.clone()),
     ];
@@ -65,10 +51,7 @@ fn fullness(used: MemoryUse) -> String {
 fn pool_load(list: &GroupList) -> String {
     let Some(load) = list.load else { return String::new() };
     let (requests, clients) = (load.requests_per_second, count(load.clients, "client"));
-    let text = format!(
-        "\nload on the primaries: {requests} requests/s, {clients}, memory {}\n",
-        fullness(load.memory)
-    );
+    let text = format!("\nload on the primaries: {requests} requests/s, {clients}, memory {}\n", fullness(load.memory));
     match list.uneven.as_str() {
         "" => text,
         uneven => format!("{text}{uneven}\n"),
@@ -81,27 +64,18 @@ pub(super) fn show_list(list: &GroupList, detail: PlanDetail) -> String {
     let instances = instances.flat_map(|group| group.instances.iter().map(|row| (group.row.name.as_str(), row)));
     let instances: Vec<(&str, &InstanceRow)> = instances.collect();
     if instances.is_empty() {
-        let rows = list
-            .groups
-            .iter()
-            .map(|group| (&group.row, &group.servers[..], group.load));
+        let rows = list.groups.iter().map(|group| (&group.row, &group.servers[..], group.load));
         let mut rows: Vec<GroupLine<'_>> = rows.collect();
         let size = |load: &Option<Load>| load.map(|load| (load.memory.percent(), load.memory.memory_used));
         rows.sort_by_key(|(row, _, load)| (row.condition.health, std::cmp::Reverse(size(load))));
         let text = group_table(&rows, detail, list.left_out, list.source.time_ms) + &pool_load(list);
-        return if text.is_empty() {
-            "There are no groups.\n".to_owned()
-        } else {
-            text
-        };
+        return if text.is_empty() { "There are no groups.\n".to_owned() } else { text };
     }
     let columns: &[Column<'_, (&str, &InstanceRow)>] = &[
         ("INSTANCE", ColumnAlign::Left, &|(_, row)| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|(group, _)| (*group).to_owned()),
         ("ROLE", ColumnAlign::Left, &|(_, row)| role(row).to_owned()),
-        ("LAG", ColumnAlign::Right, &|(_, row)| {
-            lag(row.behind_bytes, row.behind_ms)
-        }),
+        ("LAG", ColumnAlign::Right, &|(_, row)| lag(row.behind_bytes, row.behind_ms)),
         ("STATE", ColumnAlign::Left, &|(_, row)| state(row)),
     ];
     table(columns, &instances, detail, ROWS_ALONE, "--full", list.left_out)

@@ -8,19 +8,8 @@ use cfgserver_model::text::closest;
 use super::StatusView;
 
 /// All views, for "did you mean".
-const VIEWS: [&str; 11] = [
-    "groups",
-    "hosts",
-    "nodes",
-    "one-copy",
-    "one-place",
-    "pools",
-    "proxies",
-    "regions",
-    "replicas",
-    "unused",
-    "zones",
-];
+const VIEWS: [&str; 11] =
+    ["groups", "hosts", "nodes", "one-copy", "one-place", "pools", "proxies", "regions", "replicas", "unused", "zones"];
 
 /// Resolves `word` to a view, or to a pool, region, zone, host, proxy or node.
 pub(super) fn resolve(status: &FleetStatus, word: &str) -> Option<StatusView> {
@@ -141,37 +130,15 @@ mod tests {
         let text = str::to_owned;
         FleetStatus {
             pools: vec![
-                PoolRow {
-                    name: text("sigma"),
-                    ..PoolRow::default()
-                },
-                PoolRow {
-                    name: text("b"),
-                    ..PoolRow::default()
-                },
+                PoolRow { name: text("sigma"), ..PoolRow::default() },
+                PoolRow { name: text("b"), ..PoolRow::default() },
             ],
-            zones: ["a", "b"]
-                .map(|name| ZoneRow {
-                    name: text(name),
-                    ..ZoneRow::default()
-                })
-                .into(),
-            regions: vec![RegionRow {
-                name: text("nj"),
-                ..RegionRow::default()
-            }],
+            zones: ["a", "b"].map(|name| ZoneRow { name: text(name), ..ZoneRow::default() }).into(),
+            regions: vec![RegionRow { name: text("nj"), ..RegionRow::default() }],
             hosts: [("10.1.0.7", "a"), ("::7", "b")]
-                .map(|(host, zone)| HostRow {
-                    host: text(host),
-                    zone: text(zone),
-                    ..HostRow::default()
-                })
+                .map(|(host, zone)| HostRow { host: text(host), zone: text(zone), ..HostRow::default() })
                 .into(),
-            nodes: vec![NodeRow {
-                id: 3,
-                address: text("n3:26379"),
-                ..NodeRow::default()
-            }],
+            nodes: vec![NodeRow { id: 3, address: text("n3:26379"), ..NodeRow::default() }],
             ..FleetStatus::default()
         }
     }
@@ -192,17 +159,9 @@ mod tests {
         ] {
             assert_eq!(resolve(&status, word), Some(about), "{word}");
         }
-        assert!(
-            ["", "sigm", "10.1.0.8", "node-4"]
-                .iter()
-                .all(|word| resolve(&status, word).is_none())
-        );
+        assert!(["", "sigm", "10.1.0.8", "node-4"].iter().all(|word| resolve(&status, word).is_none()));
         let zone = filter_status(status, &StatusView::Zone("a".to_owned()));
-        assert!(
-            zone.hosts.len() == 1 && zone.hosts[0].host == "10.1.0.7",
-            "{:?}",
-            zone.hosts
-        );
+        assert!(zone.hosts.len() == 1 && zone.hosts[0].host == "10.1.0.7", "{:?}", zone.hosts);
     }
 
     #[test]
@@ -213,10 +172,7 @@ mod tests {
             ..InstanceRow::default()
         };
         let group = |name: &str, address| ListedGroup {
-            row: GroupRow {
-                name: name.to_owned(),
-                ..GroupRow::default()
-            },
+            row: GroupRow { name: name.to_owned(), ..GroupRow::default() },
             instances: vec![instance(address)],
             ..ListedGroup::default()
         };
@@ -227,10 +183,7 @@ mod tests {
         let two = Some(StatusView::Group("two".to_owned()));
         assert_eq!(on_host(&list, "10.1.0.7:6402"), two);
         assert_eq!(on_host(&list, "Redis-7.example:6402"), two);
-        assert_eq!(
-            on_host(&list, "redis-7.example"),
-            Some(StatusView::Host("10.1.0.7".to_owned()))
-        );
+        assert_eq!(on_host(&list, "redis-7.example"), Some(StatusView::Host("10.1.0.7".to_owned())));
         assert_eq!(on_host(&list, "10.1.0.7:6403"), None);
     }
 

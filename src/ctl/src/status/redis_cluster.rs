@@ -24,31 +24,16 @@ pub(super) fn show_redis_cluster(status: &RedisClusterStatus, detail: PlanDetail
         Health::Unknown => "UNKNOWN: its nodes have not been queried yet".to_owned(),
     };
     let agree = format!("{} of {} agree", row.nodes_agreeing, count(row.nodes, "node"));
-    let facts = [
-        row.releases.join(", "),
-        count(row.shards, "shard"),
-        memory(&row.memory),
-        served(row) + " served",
-        agree,
-    ];
+    let facts =
+        [row.releases.join(", "), count(row.shards, "shard"), memory(&row.memory), served(row) + " served", agree];
     let facts = Vec::from_iter(facts.into_iter().filter(|fact| !fact.is_empty())).join(", ");
-    let mut text = head(
-        &format!("redis cluster {} {health}", row.name),
-        &facts,
-        status.source.time_ms,
-    );
+    let mut text = head(&format!("redis cluster {} {health}", row.name), &facts, status.source.time_ms);
     if !status.source.is_current() {
         text += &format!("its nodes are not reconfigured: {}\n", without_leader(&status.source));
     }
     let mut findings = String::new();
-    status
-        .problems
-        .iter()
-        .for_each(|problem| write_finding(&mut findings, '!', problem, detail));
-    status
-        .notes
-        .iter()
-        .for_each(|note| write_finding(&mut findings, ' ', note, detail));
+    status.problems.iter().for_each(|problem| write_finding(&mut findings, '!', problem, detail));
+    status.notes.iter().for_each(|note| write_finding(&mut findings, ' ', note, detail));
     let fit = status.spares.iter().filter(|spare| spare.unfit.is_empty());
     let spares = match Vec::from_iter(fit.map(|spare| spare.address.as_str())).as_slice() {
         [] => String::new(),
@@ -86,21 +71,15 @@ fn nodes(rows: &[ClusterNodeRow], detail: PlanDetail) -> String {
         0 => slot(row.notable.largest_slot, count(row.notable.largest_slot_keys, "key")),
         bytes => slot(row.notable.largest_slot, data_size(bytes)),
     };
-    let hottest = |row: &ClusterNodeRow| {
-        slot(
-            row.notable.hottest_slot,
-            format_duration(row.notable.hottest_slot_cpu_ms),
-        )
-    };
+    let hottest =
+        |row: &ClusterNodeRow| slot(row.notable.hottest_slot, format_duration(row.notable.hottest_slot_cpu_ms));
     let columns: [Column<'_, ClusterNodeRow>; 11] = [
         ("SHARD", ColumnAlign::Right, &|row| number(row.shard.map(u64::from))),
         ("NODE", ColumnAlign::Left, &|row| row.address.clone()),
         ("ZONE", ColumnAlign::Left, &|row| row.zone.clone()),
         ("ROLE", ColumnAlign::Left, &|row| role(row).to_owned()),
         ("STATE", ColumnAlign::Left, &state),
-        ("SLOTS", ColumnAlign::Right, &|row| {
-            number(Some(row.slots).filter(|slots| *slots > 0))
-        }),
+        ("SLOTS", ColumnAlign::Right, &|row| number(Some(row.slots).filter(|slots| *slots > 0))),
         ("KEYS", ColumnAlign::Right, &|row| number(row.keys)),
         ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
         ("LARGEST SLOT", ColumnAlign::Left, &largest),
@@ -121,9 +100,7 @@ pub(super) fn redis_clusters(rows: &[RedisClusterRow], detail: PlanDetail, rows_
         ("REDIS CLUSTER", ColumnAlign::Left, &|row| row.name.clone()),
         ("HEALTH", ColumnAlign::Left, &|row| health(row).to_owned()),
         ("SHARDS", ColumnAlign::Right, &|row| row.shards.to_string()),
-        ("NODES UP", ColumnAlign::Right, &|row| {
-            format!("{} of {}", row.nodes_up, row.nodes)
-        }),
+        ("NODES UP", ColumnAlign::Right, &|row| format!("{} of {}", row.nodes_up, row.nodes)),
         ("SERVED", ColumnAlign::Left, &served),
         ("MEMORY", ColumnAlign::Left, &|row| memory(&row.memory)),
     ];

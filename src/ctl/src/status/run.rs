@@ -62,9 +62,7 @@ impl Frame {
     }
 
     fn print(&self) {
-        self.warnings
-            .iter()
-            .for_each(|warning| complain!("cfgserver: {warning}"));
+        self.warnings.iter().for_each(|warning| complain!("cfgserver: {warning}"));
         say(&self.text);
     }
 
@@ -106,11 +104,7 @@ pub fn run(options: &StatusOptions, nodes: &ClusterClient) -> anyhow::Result<u8>
 
 /// Queries the nodes once. Returns the output and the exit code.
 async fn query(options: &StatusOptions, nodes: &ClusterClient) -> (Frame, anyhow::Result<u8>) {
-    let mut frame = Frame {
-        screen: Screen::of_stdout(),
-        text: String::new(),
-        warnings: Vec::new(),
-    };
+    let mut frame = Frame { screen: Screen::of_stdout(), text: String::new(), warnings: Vec::new() };
     let code = match options.about.as_ref().unwrap_or(&StatusView::Overview) {
         StatusView::Unused => unused(options, nodes, &mut frame).await,
         StatusView::Group(name) => match one_group(options, nodes, &mut frame, name).await {
@@ -154,12 +148,8 @@ async fn another_thing(
     let about = match resolve(&status, word) {
         Some(about) => about,
         None => {
-            let host = word
-                .rsplit_once(':')
-                .map_or(word, |(host, _)| host.trim_matches(['[', ']']));
-            let on_it = nodes
-                .query_document::<GroupList>(&["CFG", "STATUS", "HOST", host])
-                .await?;
+            let host = word.rsplit_once(':').map_or(word, |(host, _)| host.trim_matches(['[', ']']));
+            let on_it = nodes.query_document::<GroupList>(&["CFG", "STATUS", "HOST", host]).await?;
             match on_it.ok().and_then(|list| on_host(&list, word)) {
                 Some(StatusView::Group(group)) => return one_group(options, nodes, frame, &group).await,
                 Some(about) => about,
@@ -168,9 +158,7 @@ async fn another_thing(
                     let groups = nodes.query(&["CFG", "GROUPS"]).await.ok().and_then(Result::ok);
                     let groups = groups.unwrap_or(Reply::Null);
                     let groups = list(&groups, "").unwrap_or_default().iter();
-                    let groups: Vec<&str> = groups
-                        .filter_map(|group| Fields::parse(group).ok()?.get("name"))
-                        .collect();
+                    let groups: Vec<&str> = groups.filter_map(|group| Fields::parse(group).ok()?.get("name")).collect();
                     bail!(unknown(&status, &groups, word));
                 }
             }
@@ -186,9 +174,7 @@ async fn another_thing(
     let status = filter_status(status, &about);
     let detail = PlanDetail::from_full_flag(options.full);
     match listed {
-        None => frame.set(options.json, &status, || {
-            nodes.with_node_options(&show(&status, &about, detail))
-        })?,
+        None => frame.set(options.json, &status, || nodes.with_node_options(&show(&status, &about, detail)))?,
         Some([kind, of]) => {
             let list = nodes.query_document::<GroupList>(&["CFG", "STATUS", kind, of]).await?;
             let list = list.map_err(anyhow::Error::msg)?;
@@ -225,20 +211,14 @@ async fn one_group(
         NamedStatus::Group(status) => status,
         NamedStatus::RedisCluster(status) => {
             let detail = PlanDetail::from_full_flag(options.full);
-            frame.set(options.json, &status, || {
-                nodes.with_node_options(&show_redis_cluster(&status, detail))
-            })?;
+            frame.set(options.json, &status, || nodes.with_node_options(&show_redis_cluster(&status, detail)))?;
             let is_well = status.redis_cluster.health == Health::Ok && status.source.is_current();
             return Ok(if is_well { EXIT_OK } else { EXIT_PENDING });
         }
     };
     frame.set(options.json, &status, || {
         let explained = status.explained.as_deref().unwrap_or_default();
-        nodes.with_node_options(&show_group(
-            &status,
-            explained,
-            PlanDetail::from_full_flag(options.full),
-        ))
+        nodes.with_node_options(&show_group(&status, explained, PlanDetail::from_full_flag(options.full)))
     })?;
     Ok(GroupVerdict::of(&status).map_or(EXIT_OK, |_| EXIT_PENDING))
 }
@@ -256,17 +236,12 @@ async fn ask<T: Document + DeserializeOwned>(
 ) -> anyhow::Result<T> {
     let mut best: Option<StatusReply<T>> = None;
     let (mut faults, mut is_unknown) = (Vec::new(), false);
-    let asked = nodes
-        .addresses
-        .iter()
-        .map(async |place| (place, call::<T>(nodes, place, words).await));
+    let asked = nodes.addresses.iter().map(async |place| (place, call::<T>(nodes, place, words).await));
     let mut asked: FuturesUnordered<_> = asked.collect();
     loop {
         let next = match best {
             None => asked.next().await,
-            Some(_) => tokio::time::timeout(FOLLOW_UP_TIMEOUT, asked.next())
-                .await
-                .unwrap_or(None),
+            Some(_) => tokio::time::timeout(FOLLOW_UP_TIMEOUT, asked.next()).await.unwrap_or(None),
         };
         match next {
             None => break,

@@ -82,11 +82,7 @@ impl Screen {
         let (height, width) = console::Term::stdout().size_checked().unwrap_or(DEFAULT_SIZE);
         let is_declined = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
-        Some(Self {
-            width: width.into(),
-            height: height.into(),
-            has_colour: !is_declined && !is_dumb,
-        })
+        Some(Self { width: width.into(), height: height.into(), has_colour: !is_declined && !is_dumb })
     }
 
     /// Returns the text that `format` produces, fitted to this screen.
@@ -128,10 +124,7 @@ impl Screen {
 pub(crate) fn say_wrapped(text: &str) {
     match Screen::of_stdout() {
         Some(screen) => {
-            let plain = Screen {
-                has_colour: false,
-                ..screen
-            };
+            let plain = Screen { has_colour: false, ..screen };
             say(&plain.render(|| text.to_owned()));
         }
         None => say_sanitized(text),
@@ -201,14 +194,8 @@ fn wrap(line: &str, width: usize) -> Vec<String> {
 /// Returns the length of the first word, or of a whole command: a broken one could not be pasted.
 fn unbroken_len(text: &str) -> usize {
     let is_command = text.trim_start_matches(['(', '`']).starts_with("cfgserver ");
-    let ends: &[&str] = if is_command {
-        &[") ", "` ", ", ", "; ", ". ", ": ", GAP]
-    } else {
-        &[" "]
-    };
-    let ends = ends
-        .iter()
-        .filter_map(|end| Some(text.find(end)? + end.trim_end().len()));
+    let ends: &[&str] = if is_command { &[") ", "` ", ", ", "; ", ". ", ": ", GAP] } else { &[" "] };
+    let ends = ends.iter().filter_map(|end| Some(text.find(end)? + end.trim_end().len()));
     ends.min().unwrap_or(text.len())
 }
 
@@ -218,11 +205,7 @@ mod tests {
     use super::*;
     use crate::fleet_file::PlanDetail;
 
-    const PLAIN: Screen = Screen {
-        width: 40,
-        height: 4,
-        has_colour: false,
-    };
+    const PLAIN: Screen = Screen { width: 40, height: 4, has_colour: false };
 
     #[test]
     fn text_wraps_below_its_column_and_commands_stay_whole() {
@@ -259,10 +242,7 @@ SHARD  NODE             KEYS
     #[test]
     fn only_health_is_coloured_and_foreign_escapes_are_blanked() {
         let text = || "OK-1 NO PRIMARY for 3 s\n\nuploads  down for 3 s\x1b[2J\n".to_owned();
-        let coloured = Screen {
-            has_colour: true,
-            ..PLAIN
-        };
+        let coloured = Screen { has_colour: true, ..PLAIN };
         let expected = format!("OK-1 {RED}NO PRIMARY{RESET} for 3 s\n\nuploads  {RED}down{RESET} for 3 s [2J\n");
         assert_eq!(coloured.render(text), expected);
         assert!(!PLAIN.render(text).contains('\x1b'));

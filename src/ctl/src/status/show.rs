@@ -77,11 +77,7 @@ fn headline(status: &FleetStatus) -> String {
         Health::Ok => format!("{cluster} OK"),
         Health::Unknown => format!("{cluster} UNKNOWN: {}", without_leader(&status.source)),
         Health::Degraded => {
-            let briefs = status
-                .problems
-                .iter()
-                .take(HEADLINE_PROBLEMS)
-                .map(|problem| problem.brief.as_str());
+            let briefs = status.problems.iter().take(HEADLINE_PROBLEMS).map(|problem| problem.brief.as_str());
             let briefs: Vec<&str> = briefs.collect();
             let more = status.problems.len().saturating_sub(HEADLINE_PROBLEMS) as u64;
             let more = unless_zero(more, |more| format!(", {more} more"));
@@ -106,14 +102,8 @@ fn cluster_line(status: &FleetStatus) -> String {
 
 fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
     let mut findings = String::new();
-    status
-        .problems
-        .iter()
-        .for_each(|problem| write_finding(&mut findings, '!', problem, detail));
-    status
-        .notes
-        .iter()
-        .for_each(|note| write_finding(&mut findings, ' ', note, detail));
+    status.problems.iter().for_each(|problem| write_finding(&mut findings, '!', problem, detail));
+    status.notes.iter().for_each(|note| write_finding(&mut findings, ' ', note, detail));
     let groups = if status.source.cluster.is_empty() {
         "This node has not joined a cluster yet. Its log says which nodes it waits for.\n".to_owned()
     } else if status.groups.total() == 0 && status.redis_clusters.is_empty() {
@@ -132,10 +122,7 @@ fn everything(status: &FleetStatus, detail: PlanDetail) -> String {
         groups,
         highest_lag(status),
         // Omit joined pools unless the leader has replied (`proxies` is set): only the leader knows their relays.
-        status
-            .proxies
-            .as_ref()
-            .map_or_else(String::new, |_| joined_table(&status.joined, status.source.time_ms)),
+        status.proxies.as_ref().map_or_else(String::new, |_| joined_table(&status.joined, status.source.time_ms)),
         clusters,
         zones(&status.zones, detail),
         footer(status),
@@ -182,12 +169,8 @@ fn all_groups(groups: &GroupCounts) -> String {
         ("GROUPS", ColumnAlign::Right, &|groups| groups.total().to_string()),
         ("OK", ColumnAlign::Right, &|groups| groups.ok.to_string()),
         ("NO REPLICA", ColumnAlign::Right, &|groups| groups.one_copy.to_string()),
-        ("NO PRIMARY", ColumnAlign::Right, &|groups| {
-            groups.no_primary.to_string()
-        }),
-        ("UNKNOWN", ColumnAlign::Right, &|groups| {
-            unless_zero(groups.unknown, |number| number.to_string())
-        }),
+        ("NO PRIMARY", ColumnAlign::Right, &|groups| groups.no_primary.to_string()),
+        ("UNKNOWN", ColumnAlign::Right, &|groups| unless_zero(groups.unknown, |number| number.to_string())),
     ];
     table(columns, std::slice::from_ref(groups), PlanDetail::Full, 1, "", 0)
 }
@@ -208,21 +191,13 @@ fn pools(status: &FleetStatus, detail: PlanDetail, rows_max: usize, more: &str) 
         ("POOL", ColumnAlign::Left, &|pool| pool.name.clone()),
         ("SERVERS", ColumnAlign::Right, &|pool| pool.servers.to_string()),
         ("OK", ColumnAlign::Right, &|pool| pool.groups.ok.to_string()),
-        ("NO REPLICA", ColumnAlign::Right, &|pool| {
-            pool.groups.one_copy.to_string()
-        }),
-        ("NO PRIMARY", ColumnAlign::Right, &|pool| {
-            pool.groups.no_primary.to_string()
-        }),
-        ("UNKNOWN", ColumnAlign::Right, &|pool| {
-            unless_zero(pool.groups.unknown, |number| number.to_string())
-        }),
+        ("NO REPLICA", ColumnAlign::Right, &|pool| pool.groups.one_copy.to_string()),
+        ("NO PRIMARY", ColumnAlign::Right, &|pool| pool.groups.no_primary.to_string()),
+        ("UNKNOWN", ColumnAlign::Right, &|pool| unless_zero(pool.groups.unknown, |number| number.to_string())),
         ("PROXIES", ColumnAlign::Right, &|pool| {
             unless_zero(pool.proxies, |all| format!("{} of {all}", pool.proxies_following))
         }),
-        ("PROXY REQUESTS/S", ColumnAlign::Right, &|pool| {
-            requests(pool.requests_per_second)
-        }),
+        ("PROXY REQUESTS/S", ColumnAlign::Right, &|pool| requests(pool.requests_per_second)),
     ];
     table(columns, &rows, detail, rows_max, more, status.left_out.pools)
 }
@@ -256,9 +231,7 @@ fn hosts(status: &FleetStatus, detail: PlanDetail) -> String {
     let columns: &[Column<'_, HostRow>] = &[
         ("HOST", ColumnAlign::Left, &|host| host.host.clone()),
         ("ZONE", ColumnAlign::Left, &|host| host.zone.clone()),
-        ("STATE", ColumnAlign::Left, &|host| {
-            if host.drained { "drained" } else { "" }.to_owned()
-        }),
+        ("STATE", ColumnAlign::Left, &|host| if host.drained { "drained" } else { "" }.to_owned()),
         ("INSTANCES", ColumnAlign::Right, &|host| host.instances.to_string()),
         ("DOWN", ColumnAlign::Right, &|host| host.down.to_string()),
         ("PRIMARIES", ColumnAlign::Right, &|host| host.primaries.to_string()),
@@ -313,20 +286,14 @@ fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
             let pools: Vec<&str> = proxy.pools.iter().map(|pool| pool.name.as_str()).collect();
             pools.join(" ")
         }),
-        ("REQUESTS/S", ColumnAlign::Right, &|proxy| {
-            requests(proxy.requests_per_second())
-        }),
+        ("REQUESTS/S", ColumnAlign::Right, &|proxy| requests(proxy.requests_per_second())),
         ("NODE", ColumnAlign::Right, &|proxy| proxy.node.to_string()),
         ("REPORTED", ColumnAlign::Right, &|proxy| match proxy.state.as_str() {
             "connected" => String::new(),
             _ => format!("{} ago", format_duration(proxy.silent_ms)),
         }),
         ("STATE", ColumnAlign::Left, &|proxy| {
-            let state = if proxy.is_agent_unreachable() {
-                "unreachable"
-            } else {
-                &proxy.state
-            };
+            let state = if proxy.is_agent_unreachable() { "unreachable" } else { &proxy.state };
             match proxy.behind_ms() {
                 0 => state.to_owned(),
                 ms => format!("{state}, outdated for {}", format_duration(ms)),
@@ -339,9 +306,7 @@ fn proxies(status: &FleetStatus, detail: PlanDetail) -> String {
 /// Lists the servers that proxies do not route, those whose requests fail first.
 fn unrouted(proxies: &[ProxyRow], detail: PlanDetail) -> String {
     type Line<'a> = (&'a ProxyRow, &'a UnroutedRow);
-    let rows = proxies
-        .iter()
-        .flat_map(|proxy| proxy.unrouted.iter().map(move |row| (proxy, row)));
+    let rows = proxies.iter().flat_map(|proxy| proxy.unrouted.iter().map(move |row| (proxy, row)));
     let mut rows: Vec<Line<'_>> = rows.collect();
     if rows.is_empty() {
         return String::new();
@@ -351,9 +316,7 @@ fn unrouted(proxies: &[ProxyRow], detail: PlanDetail) -> String {
         ("PROXY", ColumnAlign::Left, &|(proxy, _)| proxy.address.clone()),
         ("NOT ROUTED", ColumnAlign::Left, &|(_, row)| row.server.clone()),
         ("ADDRESS", ColumnAlign::Left, &|(_, row)| row.address.clone()),
-        ("REASON", ColumnAlign::Left, &|(_, row)| {
-            row.why.clone() + if row.fails { ", requests fail" } else { "" }
-        }),
+        ("REASON", ColumnAlign::Left, &|(_, row)| row.why.clone() + if row.fails { ", requests fail" } else { "" }),
     ];
     format!("\n{}", table(columns, &rows, detail, ROWS_AMONG_OTHERS, "--full", 0))
 }
@@ -374,9 +337,7 @@ fn replicas(status: &FleetStatus, detail: PlanDetail) -> String {
         ("REPLICA", ColumnAlign::Left, &|row| row.address.clone()),
         ("GROUP", ColumnAlign::Left, &|row| row.group.clone()),
         ("LAG", ColumnAlign::Right, &|row| lag(row.behind_bytes, row.behind_ms)),
-        ("STATE", ColumnAlign::Left, &|row| {
-            replication_label(row.state).to_owned()
-        }),
+        ("STATE", ColumnAlign::Left, &|row| replication_label(row.state).to_owned()),
     ];
     let left_out = status.left_out.replicas;
     table(columns, &status.replicas, detail, ROWS_ALONE, "--full", left_out)
@@ -436,11 +397,7 @@ fn footer(status: &FleetStatus) -> String {
     let mut parts = vec![match status.joining {
         0 if drains + status.changing + clusters == 0 => "maintenance: none".to_owned(),
         0 => {
-            let parts = [
-                (drains, "drain"),
-                (status.changing, "group"),
-                (clusters, "redis cluster"),
-            ];
+            let parts = [(drains, "drain"), (status.changing, "group"), (clusters, "redis cluster")];
             let parts = parts.into_iter().filter(|(number, _)| *number > 0);
             let parts: Vec<String> = parts.map(|(number, noun)| count(number, noun)).collect();
             format!("maintenance: {} (cfgserver maintenance)", parts.join(", "))
@@ -488,46 +445,26 @@ pub(super) fn regions(status: &FleetStatus) -> String {
         ("PRIMARIES", ColumnAlign::Right, &|region| region.primaries.to_string()),
         ("REPLICAS", ColumnAlign::Right, &|region| region.replicas.to_string()),
         ("IN SYNC", ColumnAlign::Right, &|region| region.in_sync.to_string()),
-        (
-            "HIGHEST LAG",
-            ColumnAlign::Left,
-            &|region| match region.furthest.as_str() {
-                "" => String::new(),
-                group => {
-                    let (size, age) = (data_size(region.behind_bytes), format_duration(region.behind_ms));
-                    format!("{group}: {size}, {age}")
-                }
-            },
-        ),
-        ("NODES", ColumnAlign::Left, &|region| {
-            format!("{} of {}", region.nodes_up, region.nodes)
+        ("HIGHEST LAG", ColumnAlign::Left, &|region| match region.furthest.as_str() {
+            "" => String::new(),
+            group => {
+                let (size, age) = (data_size(region.behind_bytes), format_duration(region.behind_ms));
+                format!("{group}: {size}, {age}")
+            }
         }),
+        ("NODES", ColumnAlign::Left, &|region| format!("{} of {}", region.nodes_up, region.nodes)),
     ];
     let mut text = table(columns, &status.regions, PlanDetail::Full, 1, "", 0);
     text.push('\n');
-    for region in status
-        .regions
-        .iter()
-        .filter(|region| region.elsewhere + region.without_replica > 0)
-    {
+    for region in status.regions.iter().filter(|region| region.elsewhere + region.without_replica > 0) {
         let all = count(region.elsewhere + region.without_replica, "group");
-        let lacking = unless_zero(region.without_replica, |number| {
-            format!("; {} no replica there", count_have(number, "group"))
-        });
-        _ = writeln!(
-            text,
-            "{} can take over {} of {all}{lacking}.",
-            name(region),
-            region.ready
-        );
+        let lacking =
+            unless_zero(region.without_replica, |number| format!("; {} no replica there", count_have(number, "group")));
+        _ = writeln!(text, "{} can take over {} of {all}{lacking}.", name(region), region.ready);
     }
     for region in status.regions.iter().filter(|region| region.away > 0) {
         let groups_are = count_are(region.away, "group");
-        _ = writeln!(
-            text,
-            "{groups_are} outside home region {}: cfgserver region home",
-            name(region)
-        );
+        _ = writeln!(text, "{groups_are} outside home region {}: cfgserver region home", name(region));
     }
     for region in &status.regions {
         for (keeper, groups) in &region.keepers {
@@ -541,20 +478,11 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     }
     let of_keepers = status.problems.iter().chain(&status.notes);
     for finding in of_keepers.filter(|finding| finding.kind.starts_with(KEEPER_KIND_PREFIX)) {
-        let what = if finding.what == "note" {
-            ""
-        } else {
-            &format!("{}: ", finding.what)
-        };
+        let what = if finding.what == "note" { "" } else { &format!("{}: ", finding.what) };
         _ = writeln!(text, "{what}{}.", finding.text);
     }
     for region in status.regions.iter().filter(|region| !region.taken_over_by.is_empty()) {
-        _ = writeln!(
-            text,
-            "{} was declared lost: {} takes over its groups.",
-            name(region),
-            region.taken_over_by
-        );
+        _ = writeln!(text, "{} was declared lost: {} takes over its groups.", name(region), region.taken_over_by);
     }
     text
 }

@@ -19,10 +19,7 @@ use std::path::PathBuf;
 use cfgserver_ctl::fleet_file::{FleetFileError, ParsedFleet, SourceFile, parse};
 
 fn source(name: &str, content: impl AsRef<[u8]>) -> SourceFile {
-    SourceFile {
-        path: PathBuf::from(name),
-        content: content.as_ref().to_vec(),
-    }
+    SourceFile { path: PathBuf::from(name), content: content.as_ref().to_vec() }
 }
 
 fn read(text: &str) -> Result<ParsedFleet, Vec<FleetFileError>> {

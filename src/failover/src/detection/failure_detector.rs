@@ -260,12 +260,7 @@ impl FailureDetector {
 
     /// Records that a PING was sent or a connection attempt started.
     pub fn on_probe_sent(&mut self, now: Instant) {
-        self.silence.get_or_insert(Silence {
-            from: now,
-            not_before: now,
-            alive_at: None,
-            has_run_out: false,
-        });
+        self.silence.get_or_insert(Silence { from: now, not_before: now, alive_at: None, has_run_out: false });
     }
 
     /// Records that the probe runs, `late_ms` after it was due.
@@ -443,10 +438,7 @@ impl FailureDetector {
             Some(DownCause::Refused)
         } else if holds(loading, rules.reboot_down_after_ms) {
             Some(DownCause::Reboot)
-        } else if self
-            .wrong_role
-            .is_some_and(|streak| streak.length_ms() >= role_limit_ms)
-        {
+        } else if self.wrong_role.is_some_and(|streak| streak.length_ms() >= role_limit_ms) {
             Some(DownCause::WrongRole)
         } else {
             silent.then_some(DownCause::Locked)
@@ -466,8 +458,7 @@ impl FailureDetector {
     /// Whether half of down-after has passed without an acceptable reply. A second connection is
     /// then tried before the verdict, because the first one may be broken.
     pub fn wants_second_connection(&self, now: Instant) -> bool {
-        self.silence
-            .is_some_and(|silence| now.since(silence.from) >= self.rules.down_after_ms / 2)
+        self.silence.is_some_and(|silence| now.since(silence.from) >= self.rules.down_after_ms / 2)
     }
 
     /// The next time after `now` at which the verdict or [`FailureDetector::wants_second_connection`] changes if no
@@ -475,8 +466,7 @@ impl FailureDetector {
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let loading = self.rebooted_at.filter(|_| self.reboot_counts());
         let moments = [
-            self.silence
-                .map(|silence| silence.from.plus(self.rules.down_after_ms / 2)),
+            self.silence.map(|silence| silence.from.plus(self.rules.down_after_ms / 2)),
             self.silence_ends(),
             loading.map(|from| from.plus(self.rules.reboot_down_after_ms)),
             self.locked_at.map(|at| at.plus(self.locked_for_ms())),
@@ -560,10 +550,7 @@ impl Silence {
 impl Streak {
     fn extend(before: Option<Self>, now: Instant, gap_max_ms: DurationMs) -> Self {
         let unbroken = before.filter(|streak| now.since(streak.last) <= gap_max_ms);
-        Self {
-            first: unbroken.map_or(now, |streak| streak.first),
-            last: now,
-        }
+        Self { first: unbroken.map_or(now, |streak| streak.first), last: now }
     }
 
     fn length_ms(&self) -> DurationMs {

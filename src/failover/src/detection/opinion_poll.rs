@@ -29,10 +29,7 @@ pub fn opinion_of(sighting: &Sighting, now: Instant) -> Option<Opinion> {
             error: sighting.last_error().to_owned(),
         },
         Verdict::Up if sighting.silent_since(now).is_some() => Opinion::Silent,
-        Verdict::Up => Opinion::Reached {
-            replied_ms: now.since(sighting.ok_reply_at),
-            details: None,
-        },
+        Verdict::Up => Opinion::Reached { replied_ms: now.since(sighting.ok_reply_at), details: None },
     })
 }
 
@@ -83,10 +80,7 @@ impl OpinionPoll {
         self.0.retain(|key, _| ballots.contains_key(key));
         let mut disputes = Disputes::new();
         for (key, ballot) in ballots {
-            let doubt = self.0.entry(key).or_insert_with(|| Doubt {
-                since: now,
-                ..Doubt::default()
-            });
+            let doubt = self.0.entry(key).or_insert_with(|| Doubt { since: now, ..Doubt::default() });
             if let Some(dispute) = own(key).and_then(|own| doubt.judge(ballot, me, own, now)) {
                 disputes.insert(key, dispute);
             }
@@ -113,10 +107,7 @@ impl Doubt {
             return None;
         }
         let is_lasting = now.since(*self.disputed_since.get_or_insert(now)) >= LASTING_MS;
-        let mut dispute = Dispute {
-            is_up: reaching.len() >= missing.len(),
-            ..Dispute::default()
-        };
+        let mut dispute = Dispute { is_up: reaching.len() >= missing.len(), ..Dispute::default() };
         if dispute.is_up {
             if is_lasting {
                 dispute.dissenters = missing.keys().copied().collect();
@@ -143,9 +134,7 @@ impl Doubt {
             Opinion::Silent | Opinion::Down { .. } => None,
         });
         if let Some(details) = details.min_by_key(|details| details.info_age_ms) {
-            self.borrowed
-                .get_or_insert_with(|| Borrowed::new(own, now))
-                .update(*details, now);
+            self.borrowed.get_or_insert_with(|| Borrowed::new(own, now)).update(*details, now);
         }
         let borrowed = self.borrowed.as_mut()?;
         borrowed.sighting.ok_reply_at = now;
@@ -170,11 +159,7 @@ impl Borrowed {
             error: None,
             ..own
         };
-        Self {
-            at: now,
-            sighting,
-            setup: None,
-        }
+        Self { at: now, sighting, setup: None }
     }
 
     fn update(&mut self, details: InstanceDetails, now: Instant) {
@@ -183,10 +168,7 @@ impl Borrowed {
         let sighting = &mut self.sighting;
         sighting.write_refusals = details.write_refusals;
         let read_at = now.minus(details.info_age_ms);
-        if sighting
-            .last_info_at
-            .is_some_and(|known| read_at.since(known) < SAME_INFO_MS)
-        {
+        if sighting.last_info_at.is_some_and(|known| read_at.since(known) < SAME_INFO_MS) {
             return;
         }
         let Ok(info) = parse_info(details.info.as_bytes()) else {
@@ -195,9 +177,7 @@ impl Borrowed {
         let before = sighting.last_info.as_deref();
         Arc::make_mut(&mut sighting.offset_history).record(&info, read_at);
         Arc::make_mut(&mut sighting.trend).on_info(before, &info, read_at);
-        sighting
-            .continuity
-            .on_info(before.zip(sighting.last_info_at), &info, read_at);
+        sighting.continuity.on_info(before.zip(sighting.last_info_at), &info, read_at);
         sighting.last_info = Some(Arc::new(info));
         sighting.last_info_at = Some(read_at);
     }
@@ -205,12 +185,7 @@ impl Borrowed {
 
 /// Returns this node's sighting with the verdict of another node, if that is Down.
 fn as_down(own: &Sighting, opinion: &Opinion, now: Instant) -> Option<Sighting> {
-    let Opinion::Down {
-        silent_ms,
-        is_locked_out,
-        error,
-    } = opinion
-    else {
+    let Opinion::Down { silent_ms, is_locked_out, error } = opinion else {
         return None;
     };
     let since = now.minus(*silent_ms);
@@ -235,24 +210,12 @@ mod tests {
 
     fn reached(replied_ms: DurationMs) -> Opinion {
         let info = "run_id:a\r\nrole:master\r\n".to_owned();
-        let details = InstanceDetails {
-            info,
-            info_age_ms: 0,
-            write_refusals: Vec::new(),
-            setup: None,
-        };
-        Opinion::Reached {
-            replied_ms,
-            details: Some(Box::new(details)),
-        }
+        let details = InstanceDetails { info, info_age_ms: 0, write_refusals: Vec::new(), setup: None };
+        Opinion::Reached { replied_ms, details: Some(Box::new(details)) }
     }
 
     fn down() -> Opinion {
-        Opinion::Down {
-            silent_ms: 9_000,
-            is_locked_out: false,
-            error: String::new(),
-        }
+        Opinion::Down { silent_ms: 9_000, is_locked_out: false, error: String::new() }
     }
 
     /// Returns what node 1 concludes after nodes 1, 2, ... have held these opinions for some seconds.
@@ -260,15 +223,8 @@ mod tests {
         let mut poll = OpinionPoll::default();
         let mut disputes = Disputes::new();
         for second in 100..=100 + seconds {
-            let replies = (1..)
-                .zip(opinions)
-                .map(|(node, opinion)| (node, vec![(KEY, opinion.clone())]));
-            disputes = poll.count(
-                replies.collect(),
-                1,
-                |_| Some(Sighting::default()),
-                Instant(second * 1_000),
-            );
+            let replies = (1..).zip(opinions).map(|(node, opinion)| (node, vec![(KEY, opinion.clone())]));
+            disputes = poll.count(replies.collect(), 1, |_| Some(Sighting::default()), Instant(second * 1_000));
         }
         let dispute = disputes.remove(&KEY).unwrap_or_default();
         (dispute.sighting.map(|sighting| sighting.verdict), dispute.dissenters)
@@ -279,10 +235,7 @@ mod tests {
         assert_eq!(poll(&[down(), reached(5), reached(5)], 9), (Some(Verdict::Up), vec![1]));
         assert_eq!(poll(&[reached(5), down(), reached(5)], 9), (None, vec![2]));
         let since = Instant(100_000);
-        assert_eq!(
-            poll(&[reached(5), down(), down()], 9),
-            (Some(Verdict::Down { since }), vec![1])
-        );
+        assert_eq!(poll(&[reached(5), down(), down()], 9), (Some(Verdict::Down { since }), vec![1]));
     }
 
     #[test]

@@ -24,12 +24,7 @@ impl Voter {
     /// Creates a voter without votes. `sequence` must be above every number that an earlier process
     /// of this node has sent.
     pub fn new(sequence: u64) -> Self {
-        Self {
-            votes: BTreeMap::new(),
-            unsent: BTreeSet::new(),
-            sequence,
-            whole: true,
-        }
+        Self { votes: BTreeMap::new(), unsent: BTreeSet::new(), sequence, whole: true }
     }
 
     /// Sets the vote for a group; `None` removes it because the group is gone.
@@ -59,11 +54,7 @@ impl Voter {
             let unsent = self.unsent.iter().filter_map(|id| self.votes.get(id));
             unsent.cloned().collect()
         };
-        VoteReport {
-            sequence: self.sequence,
-            whole: self.whole,
-            votes,
-        }
+        VoteReport { sequence: self.sequence, whole: self.whole, votes }
     }
 
     /// Handles the leader's reply to a report (`None` if there was none). Returns whether to report
@@ -150,12 +141,7 @@ mod tests {
     fn vote(verdict: VoteVerdict) -> Option<Vote> {
         let address = "10.0.0.1:6379".parse().ok()?;
         Some(Vote {
-            key: VoteKey {
-                group: GROUP,
-                epoch: 0,
-                address,
-                run_id: None,
-            },
+            key: VoteKey { group: GROUP, epoch: 0, address, run_id: None },
             verdict,
             has_ended: false,
             reach: Vec::new(),
@@ -165,30 +151,17 @@ mod tests {
 
     #[test]
     fn a_node_whose_password_is_refused_has_no_vote() {
-        let down = Sighting {
-            verdict: Verdict::Down { since: Instant(1) },
-            ..Sighting::default()
-        };
+        let down = Sighting { verdict: Verdict::Down { since: Instant(1) }, ..Sighting::default() };
         assert_eq!(judgement(&down), VoteVerdict::Down);
-        assert_eq!(
-            judgement(&Sighting {
-                locked_out: true,
-                ..down
-            }),
-            VoteVerdict::Unknown
-        );
+        assert_eq!(judgement(&Sighting { locked_out: true, ..down }), VoteVerdict::Unknown);
     }
 
     #[test]
     fn a_vote_says_that_the_process_has_ended_until_down_after_has_passed() {
         let group = group();
         let has_ended = |sighting: &Sighting| cast_vote(&group, [(&group.primary, sighting)].into_iter()).has_ended;
-        let refused = |verdict, is_down_early| Sighting {
-            refused: true,
-            verdict,
-            is_down_early,
-            ..Sighting::default()
-        };
+        let refused =
+            |verdict, is_down_early| Sighting { refused: true, verdict, is_down_early, ..Sighting::default() };
         let down = Verdict::Down { since: Instant(1) };
         assert!(has_ended(&refused(Verdict::Up, false)));
         assert!(has_ended(&refused(down, true)));
@@ -216,11 +189,7 @@ mod tests {
         assert_eq!(voter.report().votes.len(), 1);
         voter.on_ack(None);
         let again = voter.report();
-        assert_eq!(
-            (again.whole, again.votes.len()),
-            (true, 1),
-            "the leader may not have got it"
-        );
+        assert_eq!((again.whole, again.votes.len()), (true, 1), "the leader may not have got it");
     }
 
     #[test]

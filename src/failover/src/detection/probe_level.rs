@@ -33,10 +33,7 @@ pub struct ProbeLevels {
 
 impl ProbeLevels {
     /// The levels of a node that probes the whole group at the normal rate.
-    pub const ALL: Self = Self {
-        primary: ProbeLevel::Calm,
-        replicas: ProbeLevel::Calm,
-    };
+    pub const ALL: Self = Self { primary: ProbeLevel::Calm, replicas: ProbeLevel::Calm };
 
     /// Returns the levels of `node` for a group. Without a leader every node probes everything,
     /// because any of them may lead next.
@@ -51,18 +48,11 @@ impl ProbeLevels {
             return Self::ALL;
         };
         match probing {
-            Probing::All => Self {
-                primary: ProbeLevel::Calm,
-                replicas: ProbeLevel::Distant,
-            },
-            Probing::Few if watches(node, leader, electorate, (group, quorum)) => Self {
-                primary: ProbeLevel::Calm,
-                replicas: ProbeLevel::Remote,
-            },
-            Probing::Few => Self {
-                primary: ProbeLevel::Remote,
-                replicas: ProbeLevel::Remote,
-            },
+            Probing::All => Self { primary: ProbeLevel::Calm, replicas: ProbeLevel::Distant },
+            Probing::Few if watches(node, leader, electorate, (group, quorum)) => {
+                Self { primary: ProbeLevel::Calm, replicas: ProbeLevel::Remote }
+            }
+            Probing::Few => Self { primary: ProbeLevel::Remote, replicas: ProbeLevel::Remote },
         }
     }
 
@@ -101,9 +91,8 @@ fn watches(node: NodeId, leader: NodeId, electorate: &[NodeId], (group, quorum):
     let wanted = (quorum as usize).saturating_add(1).max(majority);
     let others = wanted - usize::from(electorate.contains(&leader));
     let rank = rank(node, group);
-    let before = electorate
-        .iter()
-        .filter(|other| **other != leader && **other != node && self::rank(**other, group) < rank);
+    let before =
+        electorate.iter().filter(|other| **other != leader && **other != node && self::rank(**other, group) < rank);
     electorate.contains(&node) && before.count() < others
 }
 

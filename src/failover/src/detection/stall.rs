@@ -34,13 +34,7 @@ impl StallDetector {
     /// Creates a detector that is ticked every `tick_ms` and treats a delay of more than `stall_ms`
     /// as a stall.
     pub fn new(tick_ms: DurationMs, stall_ms: DurationMs, now: Instant) -> Self {
-        Self {
-            tick_ms,
-            stall_ms,
-            ticked_at: now,
-            count: 0,
-            recent: VecDeque::with_capacity(REMEMBERED),
-        }
+        Self { tick_ms, stall_ms, ticked_at: now, count: 0, recent: VecDeque::with_capacity(REMEMBERED) }
     }
 
     /// Changes the stall threshold.
@@ -82,10 +76,7 @@ impl StallDetector {
     /// Returns the stalls after the first `seen` ones, oldest first.
     pub fn after(&self, seen: u64) -> impl Iterator<Item = Stall> + '_ {
         let fresh = usize::try_from(self.count.saturating_sub(seen)).unwrap_or(usize::MAX);
-        self.recent
-            .iter()
-            .skip(self.recent.len().saturating_sub(fresh))
-            .copied()
+        self.recent.iter().skip(self.recent.len().saturating_sub(fresh)).copied()
     }
 
     pub fn last(&self) -> Option<Stall> {
@@ -114,10 +105,7 @@ mod tests {
         assert_eq!(detector.tick(Instant(1_050)), None);
         assert_eq!(detector.tick(Instant(1_600)), None, "500 ms late is not yet a stall");
         let stall = detector.tick(Instant(2_151));
-        let expected = Stall {
-            from: Instant(1_650),
-            to: Instant(2_151),
-        };
+        let expected = Stall { from: Instant(1_650), to: Instant(2_151) };
         assert_eq!(stall, Some(expected));
         assert_eq!(detector.tick(Instant(2_152)), None, "found once");
         assert_eq!(detector.last(), Some(expected));
@@ -138,10 +126,7 @@ mod tests {
         detector.tick(Instant(1_000));
         detector.tick(Instant(3_000));
         assert_eq!(detector.after(seen).count(), 2);
-        assert_eq!(
-            detector.after(1).map(|stall| stall.to).collect::<Vec<_>>(),
-            [Instant(3_000)]
-        );
+        assert_eq!(detector.after(1).map(|stall| stall.to).collect::<Vec<_>>(), [Instant(3_000)]);
         assert_eq!(detector.after(detector.count()).count(), 0);
     }
 
@@ -158,10 +143,7 @@ mod tests {
 
     #[test]
     fn a_silence_is_moved_by_the_part_that_fell_into_the_stall() {
-        let stall = Stall {
-            from: Instant(1_000),
-            to: Instant(3_000),
-        };
+        let stall = Stall { from: Instant(1_000), to: Instant(3_000) };
         assert_eq!(stall.discount(Instant(400)), Instant(2_400));
         assert_eq!(stall.discount(Instant(2_500)), Instant(3_000));
         assert_eq!(stall.discount(Instant(3_000)), Instant(3_000));

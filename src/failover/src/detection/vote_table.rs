@@ -57,10 +57,7 @@ impl VoteTable {
     /// Creates an empty table. A node's votes expire when it has not refreshed them for
     /// `expiry_ms`.
     pub fn new(expiry_ms: DurationMs) -> Self {
-        Self {
-            expiry_ms,
-            nodes: BTreeMap::new(),
-        }
+        Self { expiry_ms, nodes: BTreeMap::new() }
     }
 
     /// Applies a report. Returns the acknowledgement and the groups whose votes changed.
@@ -142,15 +139,8 @@ impl VoteTable {
     }
 
     fn vote(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<&Vote> {
-        let votes_of_node = self
-            .nodes
-            .get(&node)
-            .filter(|votes_of_node| votes_of_node.fresh(self.expiry_ms, now))?;
-        votes_of_node
-            .votes
-            .get(&key.group)
-            .map(Box::as_ref)
-            .filter(|vote| answers(&vote.key, key))
+        let votes_of_node = self.nodes.get(&node).filter(|votes_of_node| votes_of_node.fresh(self.expiry_ms, now))?;
+        votes_of_node.votes.get(&key.group).map(Box::as_ref).filter(|vote| answers(&vote.key, key))
     }
 }
 

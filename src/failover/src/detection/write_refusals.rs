@@ -79,10 +79,7 @@ impl WriteRefusalDetector {
         self.memory_rose = again(self.memory_rose, last.memory, counts.memory);
         let all = [
             shown.memory(memory, self.memory_rose > 1),
-            shown
-                .log_failed
-                .then_some(WriteRefusal::AppendOnlyFile)
-                .filter(|_| shown.has_log),
+            shown.log_failed.then_some(WriteRefusal::AppendOnlyFile).filter(|_| shown.has_log),
             (shown.snapshot_failed && saving).then_some(WriteRefusal::Snapshot),
             shown.replicas(self.replicas_rose),
             shown.connections(connections),

@@ -46,10 +46,7 @@ pub fn explain(
     )];
     lines.push(format!("state: {}", state(input)));
     lines.extend(group.failover.as_ref().map(|failover| open_failover(input, failover)));
-    lines.push(format!(
-        "next attempt: {}",
-        next_attempt(input, memory, &selection, now)
-    ));
+    lines.push(format!("next attempt: {}", next_attempt(input, memory, &selection, now)));
     if let Some(held) = held(input, &selection) {
         lines.push(format!("held back: {held}"));
     }
@@ -58,12 +55,7 @@ pub fn explain(
     if let Some(voices) = voices {
         lines.extend(voices.iter().map(|(node, voice)| of_node(input, *node, *voice)));
     }
-    lines.push(format!(
-        "node {} sees {}: {}",
-        input.node,
-        group.primary,
-        seen(input, group.primary, now)
-    ));
+    lines.push(format!("node {} sees {}: {}", input.node, group.primary, seen(input, group.primary, now)));
     for (address, _) in group.replicas() {
         let fit = fitness(&selection, *address);
         let left = if has_the_only_keys(group, input.sightings, *address) {
@@ -71,10 +63,7 @@ pub fn explain(
         } else {
             ""
         };
-        lines.push(format!(
-            "replica {address}: {}; {fit}{left}",
-            seen(input, *address, now)
-        ));
+        lines.push(format!("replica {address}: {}; {fit}{left}", seen(input, *address, now)));
     }
     lines.extend(group.abort.as_ref().map(|abort| last_abort(input, abort)));
     lines.extend(group.switches.last().map(|switch| last_switch(input, switch)));
@@ -123,11 +112,7 @@ fn state(input: &PlannerInput<'_>) -> String {
         None if input.primary_is_vacant() => format!("the primary {}", vacancy(input)),
         None if input.any_node_sees_down() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
         None if group.failover.is_some() => "a failover is in progress".to_owned(),
-        None if input
-            .sightings
-            .get(&group.primary)
-            .is_some_and(|seen| seen.busy_since.is_some()) =>
-        {
+        None if input.sightings.get(&group.primary).is_some_and(|seen| seen.busy_since.is_some()) => {
             "the primary is busy".to_owned()
         }
         None => unknown_to_node(input).unwrap_or_else(|| "no failure seen".to_owned()),
@@ -136,11 +121,7 @@ fn state(input: &PlannerInput<'_>) -> String {
 
 /// Describes what this node sees at the address of a primary whose process has ended.
 fn vacancy(input: &PlannerInput<'_>) -> &'static str {
-    if is_primary_loading(input) {
-        "has restarted, and is loading its data"
-    } else {
-        "refuses connections"
-    }
+    if is_primary_loading(input) { "has restarted, and is loading its data" } else { "refuses connections" }
 }
 
 fn is_primary_loading(input: &PlannerInput<'_>) -> bool {
@@ -153,10 +134,7 @@ fn early_attempt(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) 
     let facts = Facts::new(input, memory, now);
     let due = ended_primary::due_at(&facts)?;
     if now < due {
-        return Some(format!(
-            "in {}, if a replica was connected to the end",
-            span(due.since(now))
-        ));
+        return Some(format!("in {}, if a replica was connected to the end", span(due.since(now))));
     }
     Some(match ended_primary::doubt(&facts).map(|doubt| doubt.outcome) {
         None => "at once".to_owned(),
@@ -174,9 +152,7 @@ fn unknown_to_node(input: &PlannerInput<'_>) -> Option<String> {
         );
     }
     let fault = sighting.info_error()?;
-    Some(format!(
-        "the primary replies, but its replicas are unknown because its INFO cannot be used: {fault}"
-    ))
+    Some(format!("the primary replies, but its replicas are unknown because its INFO cannot be used: {fault}"))
 }
 
 fn open_failover(input: &PlannerInput<'_>, failover: &Failover) -> String {
@@ -225,26 +201,16 @@ fn next_attempt(input: &PlannerInput<'_>, memory: &PlannerState, selection: &Sel
             format!("not for another {}", left(&held).unwrap_or_default())
         }
         _ if !input.outage_agreed() => early_attempt(input, memory, now).unwrap_or_else(|| {
-            format!(
-                "when the quorum of {} sees the primary down",
-                count(group.config.quorum.into(), "node")
-            )
+            format!("when the quorum of {} sees the primary down", count(group.config.quorum.into(), "node"))
         }),
         _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
-            Some(until) => format!(
-                "in {}, unless the primary comes back into sight as its replica did",
-                span(until.since(now))
-            ),
+            Some(until) => {
+                format!("in {}, unless the primary comes back into sight as its replica did", span(until.since(now)))
+            }
             None => "at once".to_owned(),
         },
         _ if selection.wait().is_some() => selection.countdown(input.times.log).unwrap_or_default(),
-        _ => match memory
-            .failed_candidates
-            .values()
-            .map(|failed| failed.until)
-            .filter(|at| *at > now)
-            .min()
-        {
+        _ => match memory.failed_candidates.values().map(|failed| failed.until).filter(|at| *at > now).min() {
             Some(until) => format!("when a replica can be promoted, or in {}", span(until.since(now))),
             None => "when a replica can be promoted".to_owned(),
         },
@@ -280,11 +246,7 @@ fn of_node(input: &PlannerInput<'_>, node: NodeId, voice: Option<VoteVerdict>) -
     };
     let reach = input.tally.reachable.get(&node).into_iter().flatten();
     let reach: Vec<String> = reach.map(Address::to_string).collect();
-    let reach = if reach.is_empty() {
-        "no replica".to_owned()
-    } else {
-        reach.join(", ")
-    };
+    let reach = if reach.is_empty() { "no replica".to_owned() } else { reach.join(", ") };
     let leads = if node == input.node { " (leads)" } else { "" };
     format!("node {node}{leads}: {verdict}; reaches {reach}")
 }
@@ -295,10 +257,7 @@ fn seen(input: &PlannerInput<'_>, address: Address, now: Instant) -> String {
     };
     let mut text = match sighting.verdict {
         Verdict::Up => "up".to_owned(),
-        Verdict::Down { since } => format!(
-            "down for {}",
-            span(now.since(sighting.last_alive_at().unwrap_or(since)))
-        ),
+        Verdict::Down { since } => format!("down for {}", span(now.since(sighting.last_alive_at().unwrap_or(since)))),
         Verdict::Unknown => "state unknown".to_owned(),
     };
     if let Some(info) = &sighting.last_info {
@@ -330,11 +289,7 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
     let since = span(ago(input, known.at.0));
     let saved = known.saved.as_ref();
     let saved = saved.map_or_else(String::new, |saved| {
-        format!(
-            ", saved on node {}: cfgserver lost {}",
-            saved.node,
-            shell::operand(&input.group.name)
-        )
+        format!(", saved on node {}: cfgserver lost {}", saved.node, shell::operand(&input.group.name))
     });
     if let Some(kept) = &known.kept {
         let (loss, instance) = (format_loss(&known.loss), known.instance);
@@ -346,11 +301,7 @@ fn lost_writes(input: &PlannerInput<'_>, known: &LostWrites) -> String {
         (true, true) => "was checked for lost writes",
         (false, _) => "became a replica",
     };
-    format!(
-        "{} {what} {since} ago: {}{saved}",
-        known.instance,
-        format_loss_with_verdict(&known.loss, known.confirmed)
-    )
+    format!("{} {what} {since} ago: {}{saved}", known.instance, format_loss_with_verdict(&known.loss, known.confirmed))
 }
 
 fn last_abort(input: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
@@ -360,25 +311,15 @@ fn last_abort(input: &PlannerInput<'_>, abort: &AbortedFailover) -> String {
         FailoverAbortReason::PrimaryBack => "the primary was back",
         FailoverAbortReason::Timeout => "failover-timeout was over",
     };
-    let reasons = abort
-        .replicas
-        .iter()
-        .map(|(address, why)| format!("; {address}: {why}"));
+    let reasons = abort.replicas.iter().map(|(address, why)| format!("; {address}: {why}"));
     let reasons: String = reasons.collect();
     let since = span(ago(input, abort.at.0));
-    format!(
-        "last attempt ended without a switch {since} ago (epoch {}): {why}{reasons}",
-        abort.epoch
-    )
+    format!("last attempt ended without a switch {since} ago (epoch {}): {why}{reasons}", abort.epoch)
 }
 
 fn last_switch(input: &PlannerInput<'_>, switch: &Switch) -> String {
     let since = span(ago(input, switch.at.0));
-    let cause = if switch.automatic {
-        "automatic"
-    } else {
-        "by an operator"
-    };
+    let cause = if switch.automatic { "automatic" } else { "by an operator" };
     format!("last switch {since} ago: {} to {}, {cause}", switch.from, switch.to)
 }
 

@@ -160,16 +160,12 @@ impl FleetLookup for State {
     }
 
     fn joins(&self, group: GroupId, run_id: &RunId) -> bool {
-        let mut joining = self
-            .membership(group)
-            .into_iter()
-            .flat_map(|known| known.joining.values());
+        let mut joining = self.membership(group).into_iter().flat_map(|known| known.joining.values());
         joining.any(|joining| joining.run_id == *run_id)
     }
 
     fn joins_at(&self, group: GroupId, address: Address) -> bool {
-        self.membership(group)
-            .is_some_and(|known| known.joining.contains_key(&address))
+        self.membership(group).is_some_and(|known| known.joining.contains_key(&address))
     }
 
     fn has_level(&self, level: u32) -> bool {

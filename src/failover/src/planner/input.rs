@@ -57,10 +57,7 @@ impl PlannerInput<'_> {
         // The other nodes may give up on a busy primary a moment before this one.
         let is_overdue =
             seen.verdict == Verdict::Up && now.since(seen.ok_reply_at) >= self.group.config.effective_down_after_ms();
-        let last_sign = seen
-            .last_alive_at()
-            .or(served_at)
-            .or(is_overdue.then_some(seen.ok_reply_at))?;
+        let last_sign = seen.last_alive_at().or(served_at).or(is_overdue.then_some(seen.ok_reply_at))?;
         Some(now.since(last_sign))
     }
 

@@ -71,8 +71,7 @@ impl PlannerState {
         self.writes_blocked_at.retain(|address, _| known(address));
         self.order_backoffs.retain(|(_, _, until)| now < *until);
         let lost = input.group.lost.as_ref();
-        self.reported
-            .extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
+        self.reported.extend(lost.and_then(|lost| Some((lost.instance, lost.run_id.clone()?))));
         self.reported.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
         // Clear the repair backoff of a member that became the primary, so that its next repair is not delayed.
@@ -171,11 +170,7 @@ impl PlannerState {
     /// Records that the executor has started the actions of a plan.
     pub fn on_plan_started(&mut self, input: &PlannerInput<'_>, plan: &FailoverPlan, now: Instant) {
         if self.is_new_decision(plan) {
-            self.last_decision = Some(Box::new(LastDecision {
-                cases: plan.cases.clone(),
-                at: now,
-                is_over: false,
-            }));
+            self.last_decision = Some(Box::new(LastDecision { cases: plan.cases.clone(), at: now, is_over: false }));
         } else if let Some(last) = &mut self.last_decision {
             // During an outage, a plan without cases only waits for INFO.
             let is_outage = (self.agreed_at.is_some() || self.demoted.is_some()) && self.attempt.is_none();
@@ -230,10 +225,7 @@ impl PlannerState {
             FailoverAbortReason::Candidate(text) => text.clone(),
             _ => "its promotion timed out".into(),
         };
-        let times = self
-            .failed_candidates
-            .get(&failover.candidate)
-            .map_or(0, |failed| failed.times);
+        let times = self.failed_candidates.get(&failover.candidate).map_or(0, |failed| failed.times);
         let pause_ms = LEFT_OUT_MS << times.min(LEFT_OUT_DOUBLINGS_MAX);
         let failed = FailedCandidate {
             run_id: failover.candidate_run_id.clone(),
@@ -261,17 +253,10 @@ fn observe_durability(facts: &Facts<'_>) -> Option<Box<DurabilityWatch>> {
     watch.unlinked_at = fencing::unlinked_at(facts, &watch.unlinked_at);
     watch.barrier = upkeep::barrier(facts, record, &watch);
     watch.saved_fences.retain(|address, saved| {
-        let is_recorded = record
-            .fences
-            .get(address)
-            .is_some_and(|known| known.process == saved.process);
+        let is_recorded = record.fences.get(address).is_some_and(|known| known.process == saved.process);
         !is_recorded && facts.group.members.contains_key(address)
     });
-    since(
-        &mut watch.restarted_since,
-        unconfirmed_primary(facts).is_some(),
-        facts.now,
-    );
+    since(&mut watch.restarted_since, unconfirmed_primary(facts).is_some(), facts.now);
     Some(watch)
 }
 

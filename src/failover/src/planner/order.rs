@@ -26,11 +26,7 @@ pub enum Action {
     /// Propose a command for the log. At most one in a plan, and none while one is outstanding.
     Propose(Command),
     /// Send an order, on a connection on which `run_id` was read.
-    Order {
-        address: Address,
-        run_id: RunId,
-        order: Order,
-    },
+    Order { address: Address, run_id: RunId, order: Order },
     /// Open a connection for orders, and read INFO on it.
     OpenLink(Address),
     /// Read INFO again on an open order connection.
@@ -124,11 +120,7 @@ pub enum ConfigFile {
 impl ConfigFile {
     /// Returns what becomes of a file without a start fence.
     pub fn of(instance: &cfgserver_model::InstanceConnectInfo) -> Self {
-        if instance.rewrites_config {
-            Self::Rewrite
-        } else {
-            Self::Keep
-        }
+        if instance.rewrites_config { Self::Rewrite } else { Self::Keep }
     }
 }
 
@@ -142,14 +134,7 @@ impl Order {
 
     /// Whether the order closes the client connections of an instance that is not the primary.
     pub(crate) fn sends_clients_away(&self) -> bool {
-        matches!(
-            self,
-            Self::CloseClients
-                | Self::ReplicaOf {
-                    disconnect_clients: true,
-                    ..
-                }
-        )
+        matches!(self, Self::CloseClients | Self::ReplicaOf { disconnect_clients: true, .. })
     }
 
     /// Whether INFO shows that the order took effect. Always false for orders whose effect INFO does not show.
@@ -176,31 +161,19 @@ impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Promote => f.write_str("promote"),
-            Self::ReplicaOf {
-                primary,
-                host,
-                disconnect_clients,
-            } => {
+            Self::ReplicaOf { primary, host, disconnect_clients } => {
                 write!(f, "follow {primary}")?;
                 if let Some(host) = host {
                     write!(f, " as {host}")?;
                 }
-                f.write_str(if *disconnect_clients {
-                    ", disconnect clients"
-                } else {
-                    ""
-                })
+                f.write_str(if *disconnect_clients { ", disconnect clients" } else { "" })
             }
             Self::Hold => f.write_str("hold"),
             Self::Pause { ms } => write!(f, "pause writes {ms} ms"),
             Self::Unpause => f.write_str("unpause"),
             Self::StepDown { to } => write!(f, "step down for {to}"),
             Self::Yield { to, host: None, ms } => write!(f, "fail over to {to} within {ms} ms"),
-            Self::Yield {
-                to,
-                host: Some(host),
-                ms,
-            } => write!(f, "fail over to {to} as {host} within {ms} ms"),
+            Self::Yield { to, host: Some(host), ms } => write!(f, "fail over to {to} as {host} within {ms} ms"),
             Self::TakeBack => f.write_str("take back"),
             Self::Disconnect => f.write_str("disconnect from the primary"),
             Self::Require { replicas } => write!(f, "set min-replicas-to-write {replicas}"),
@@ -225,11 +198,7 @@ mod tests {
 
     #[test]
     fn a_failover_of_redis_itself_is_recognised_by_its_state_or_by_the_host_name() {
-        let order = Order::Yield {
-            to: "10.0.0.2:6379".parse().unwrap(),
-            host: HostName::new("redis-b").ok(),
-            ms: 70,
-        };
+        let order = Order::Yield { to: "10.0.0.2:6379".parse().unwrap(), host: HostName::new("redis-b").ok(), ms: 70 };
         let mut info = cfgserver_model::replies::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
         (info.primary_host, info.primary_port) = ("Redis-B".to_owned(), 6379);
         assert!(order.is_confirmed_by(&info));

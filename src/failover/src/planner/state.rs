@@ -205,10 +205,7 @@ pub enum OrderLinkError {
 impl PlannerState {
     /// Creates the state of a leader that has just taken over.
     pub fn new(now: Instant) -> Self {
-        Self {
-            took_over_at: now,
-            ..Self::default()
-        }
+        Self { took_over_at: now, ..Self::default() }
     }
 
     /// Whether nothing is in progress for the group, so that its connections may be closed.
@@ -286,15 +283,9 @@ impl PlannerState {
             Order::Pause { .. } | Order::Yield { .. } => {
                 let entered_at = self.attempt.map_or(now, |attempt| attempt.entered_at);
                 let known = self.paused.as_ref().filter(|paused| paused.address == address);
-                let since = known
-                    .and_then(|paused| paused.since)
-                    .filter(|since| *since >= entered_at);
-                self.paused = Some(PausedPrimary {
-                    address,
-                    run_id: run_id.clone(),
-                    since: since.or(Some(now)),
-                    offset: None,
-                });
+                let since = known.and_then(|paused| paused.since).filter(|since| *since >= entered_at);
+                self.paused =
+                    Some(PausedPrimary { address, run_id: run_id.clone(), since: since.or(Some(now)), offset: None });
             }
             Order::BlockWrites { .. } => _ = self.writes_blocked_at.insert(address, now),
             Order::ReplicaOf { .. }
@@ -319,9 +310,7 @@ impl PlannerState {
 
     /// Records that `cfgserver run` has seen this process exit.
     pub fn on_exit_reported(&mut self, process: &RunId, group: &Group) {
-        let is_primary = group
-            .active_durability()
-            .is_some_and(|record| record.process.as_ref() == Some(process));
+        let is_primary = group.active_durability().is_some_and(|record| record.process.as_ref() == Some(process));
         if let Some(watch) = self.durability.as_mut().filter(|_| is_primary) {
             watch.exited = Some(process.clone());
         }
@@ -415,20 +404,9 @@ impl PlannerState {
     }
 
     fn read_after_order(&mut self, address: Address, info: &Arc<InstanceInfo>, now: Instant) {
-        self.links.insert(
-            address,
-            OrderLinkState::Open {
-                info: info.clone(),
-                facts_at: now,
-                reading: false,
-            },
-        );
+        self.links.insert(address, OrderLinkState::Open { info: info.clone(), facts_at: now, reading: false });
         let pausing = matches!(self.orders.get(&address), Some(order) if matches!(order.order, Order::Pause { .. }));
-        if let Some(paused) = self
-            .paused
-            .as_mut()
-            .filter(|paused| pausing && paused.address == address)
-        {
+        if let Some(paused) = self.paused.as_mut().filter(|paused| pausing && paused.address == address) {
             paused.offset = Some(info.primary_offset);
         }
     }
@@ -444,11 +422,7 @@ impl PlannerState {
     /// Records an opened connection with its first INFO, or its failure.
     pub fn link_opened(&mut self, address: Address, result: Result<InstanceInfo, OrderLinkError>, now: Instant) {
         let link = match result {
-            Ok(info) => OrderLinkState::Open {
-                info: Arc::new(info),
-                facts_at: now,
-                reading: false,
-            },
+            Ok(info) => OrderLinkState::Open { info: Arc::new(info), facts_at: now, reading: false },
             Err(fault) => OrderLinkState::Failed { at: now, fault },
         };
         self.links.insert(address, link);
@@ -478,10 +452,7 @@ impl PlannerState {
     /// Returns when the order connection was refused, if that was the last result.
     pub(crate) fn link_refused_at(&self, address: Address) -> Option<Instant> {
         match self.links.get(&address)? {
-            OrderLinkState::Failed {
-                at,
-                fault: OrderLinkError::Refused,
-            } => Some(*at),
+            OrderLinkState::Failed { at, fault: OrderLinkError::Refused } => Some(*at),
             _ => None,
         }
     }

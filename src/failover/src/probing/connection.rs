@@ -113,10 +113,7 @@ impl ProbeConnection {
 
 impl OpenProbeConnection {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            opened_at: now,
-            ..Self::default()
-        }
+        Self { opened_at: now, ..Self::default() }
     }
 
     /// Records that a request was sent.

@@ -117,9 +117,7 @@ mod tests {
         let inherited = |known| {
             let mut probe = SightingBuilder::new(Instant(9));
             probe.inherit(moved, known);
-            probe
-                .take_unpublished()
-                .and_then(|(sighting, _)| sighting.continuity.in_sync_at)
+            probe.take_unpublished().and_then(|(sighting, _)| sighting.continuity.in_sync_at)
         };
         assert_eq!(inherited(None), Some(Instant(7)));
         assert_eq!(inherited(moved), None, "each move is inherited once");

@@ -281,8 +281,7 @@ impl InstanceProbe {
         let is_unanswered = failure.kind == ConnectionFailureKind::Closed && !heard;
         let is_refused = failure.kind == ConnectionFailureKind::Refused;
         let is_prompt = now.since(self.attempted_at) < PROMPT_CLOSE_MS;
-        self.sighting
-            .refused(is_refused || (is_unanswered && is_prompt && self.detector.was_refused()));
+        self.sighting.refused(is_refused || (is_unanswered && is_prompt && self.detector.was_refused()));
         if is_refused || is_unanswered {
             self.detector.on_connection_refused(now);
         }
@@ -297,10 +296,7 @@ impl InstanceProbe {
             self.pause.reset();
         }
         let mut pause_ms = self.pause.next_delay(period_ms);
-        if matches!(
-            failure.kind,
-            ConnectionFailureKind::Login | ConnectionFailureKind::Certificate
-        ) {
+        if matches!(failure.kind, ConnectionFailureKind::Login | ConnectionFailureKind::Certificate) {
             if failure.kind == ConnectionFailureKind::Certificate || is_access_error(&failure.text) {
                 self.detector.on_ping_reply(PingReply::Locked, now);
             }
@@ -378,10 +374,7 @@ impl InstanceProbe {
 
     fn open(&mut self, slot: ConnectionSlot, limit_ms: DurationMs, turn: &mut ProbeTurn<'_>) {
         *self.connection(slot) = ProbeConnection::Awaited;
-        turn.actions.push(ProbeAction::Connect {
-            slot,
-            timeout_ms: limit_ms,
-        });
+        turn.actions.push(ProbeAction::Connect { slot, timeout_ms: limit_ms });
     }
 
     fn close(&mut self, slot: ConnectionSlot, turn: &mut ProbeTurn<'_>) {
@@ -559,9 +552,7 @@ const SAVE_POINTS_EVERY_MS: DurationMs = 60_000;
 impl InstanceProbe {
     fn answered(&mut self, slot: ConnectionSlot, request: ProbeRequest, answer: &Reply, turn: &mut ProbeTurn<'_>) {
         let open = self.connection(slot).open();
-        let asked_at = open
-            .and_then(|open| open.ping_sent_at)
-            .filter(|_| request == ProbeRequest::Ping);
+        let asked_at = open.and_then(|open| open.ping_sent_at).filter(|_| request == ProbeRequest::Ping);
         if let Some(asked_at) = asked_at {
             turn.health.record_ping_latency(turn.now.since(asked_at));
         }
@@ -626,11 +617,7 @@ impl InstanceProbe {
             info = Arc::new(InstanceInfo::clone(&info).as_recorded_primary());
         }
         let seen = self.detector.on_info(&info, turn.now);
-        if self
-            .sighting
-            .last_info()
-            .is_none_or(|known| known.run_id != info.run_id)
-        {
+        if self.sighting.last_info().is_none_or(|known| known.run_id != info.run_id) {
             self.sighting.dir(DataDir::Pending);
             if let Some(open) = self.connection(slot).open() {
                 open.has_asked_dir = false;
@@ -690,14 +677,8 @@ impl InstanceProbe {
             }
             Reply::Bulk(list) => {
                 let group = self.context.group.id;
-                let hello = |id, ip| SentinelHello {
-                    group,
-                    id,
-                    address: Address { ip, port: 0 },
-                };
-                let found = sentinel_subscribers(list)
-                    .into_iter()
-                    .map(|watcher| hello(watcher.id, watcher.ip));
+                let hello = |id, ip| SentinelHello { group, id, address: Address { ip, port: 0 } };
+                let found = sentinel_subscribers(list).into_iter().map(|watcher| hello(watcher.id, watcher.ip));
                 turn.actions.extend(found.map(ProbeAction::NoteSentinel));
             }
             _ => {}
@@ -787,9 +768,7 @@ impl InstanceProbe {
             return ProbeLevel::Alert;
         }
         let recorded = self.context.group.recorded_role(self.address);
-        self.context
-            .levels
-            .level_for(recorded, &self.detector, self.is_connected())
+        self.context.levels.level_for(recorded, &self.detector, self.is_connected())
     }
 
     /// Returns the current INFO interval.

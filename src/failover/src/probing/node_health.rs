@@ -94,9 +94,7 @@ impl NodeHealth {
 
     /// Records that this node cannot open a connection. Returns whether to log it.
     pub(super) fn on_local_error(&mut self, now: Instant) -> bool {
-        let logs = self
-            .own_want_logged_at
-            .is_none_or(|at| now.since(at) >= OWN_WANT_EVERY_MS);
+        let logs = self.own_want_logged_at.is_none_or(|at| now.since(at) >= OWN_WANT_EVERY_MS);
         if logs {
             self.own_want_logged_at = Some(now);
         }

@@ -41,13 +41,7 @@ pub enum RosterChange {
 
 impl Roster {
     pub fn new(node: NodeId, probing: Probing) -> Self {
-        Self {
-            node,
-            probing,
-            state: Arc::default(),
-            leader: None,
-            electorate: Vec::new(),
-        }
+        Self { node, probing, state: Arc::default(), leader: None, electorate: Vec::new() }
     }
 
     pub fn state(&self) -> &State {
@@ -56,12 +50,7 @@ impl Roster {
 
     /// Returns the changes that bring the probes in line with this state and leader.
     pub fn reconcile(&mut self, state: Arc<State>, leader: Option<NodeId>, now: Instant) -> Vec<RosterChange> {
-        let new = Self {
-            electorate: state.electorate().collect(),
-            state,
-            leader,
-            ..*self
-        };
+        let new = Self { electorate: state.electorate().collect(), state, leader, ..*self };
         let before = std::mem::replace(self, new);
         let mut changes = Vec::new();
         let mut starts = Vec::new();
@@ -100,13 +89,10 @@ impl Roster {
         if known.is_some_and(|known| Arc::ptr_eq(known, group) && before.levels(known) == levels) {
             return;
         }
-        let moves = known
-            .into_iter()
-            .flat_map(|known| &known.hosts)
-            .filter_map(|(from, host)| {
-                let to = group.member_named(host, from.port)?;
-                (to != *from).then_some((*from, to))
-            });
+        let moves = known.into_iter().flat_map(|known| &known.hosts).filter_map(|(from, host)| {
+            let to = group.member_named(host, from.port)?;
+            (to != *from).then_some((*from, to))
+        });
         let moves = Vec::from_iter(moves);
         if !moves.is_empty() {
             changes.push(RosterChange::Move(group.id, moves));
@@ -173,17 +159,10 @@ mod tests {
         let state = with_group(&with_group(&State::default(), 1), 2);
         follow(&mut roster, &state, 1);
         assert_eq!(follow(&mut roster, &state, 2), ["follow 1 Distant", "follow 2 Distant"]);
-        assert!(
-            follow(&mut roster, &state, 3).is_empty(),
-            "neither of them is this node"
-        );
+        assert!(follow(&mut roster, &state, 3).is_empty(), "neither of them is this node");
         let changes = roster.reconcile(state, None, NOW);
         let watched = |change: &RosterChange| matches!(change, RosterChange::Update(_, levels) if levels.replicas == ProbeLevel::Calm);
-        assert_eq!(
-            (changes.len(), changes.iter().all(watched)),
-            (2, true),
-            "any node may lead next"
-        );
+        assert_eq!((changes.len(), changes.iter().all(watched)), (2, true), "any node may lead next");
     }
 
     #[test]

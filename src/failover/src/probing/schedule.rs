@@ -88,20 +88,9 @@ mod tests {
     fn what_is_due_within_a_few_milliseconds_takes_the_same_turn() {
         let now = Instant(5_000);
         let turns = |due| coalesce(Instant(due), 1_000, now);
-        assert_eq!(
-            [turns(5_779), turns(5_780), turns(5_799)],
-            [Instant(5_760), Instant(5_780), Instant(5_780)]
-        );
-        assert_eq!(
-            coalesce(Instant(5_019), 1_000, now),
-            Instant(5_019),
-            "its turn is over: not before now"
-        );
-        assert_eq!(
-            coalesce(Instant(5_050), 50, now),
-            Instant(5_049),
-            "short periods keep their length"
-        );
+        assert_eq!([turns(5_779), turns(5_780), turns(5_799)], [Instant(5_760), Instant(5_780), Instant(5_780)]);
+        assert_eq!(coalesce(Instant(5_019), 1_000, now), Instant(5_019), "its turn is over: not before now");
+        assert_eq!(coalesce(Instant(5_050), 50, now), Instant(5_049), "short periods keep their length");
     }
 
     #[test]

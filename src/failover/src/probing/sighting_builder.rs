@@ -77,11 +77,7 @@ impl SightingBuilder {
             self.sighting.continuity.streamed.take_if(|_| was_master);
             if self.sighting.link == LinkState::Disconnected {
                 // Discard the last INFO: it is from the previous owner of this address.
-                (
-                    self.sighting.last_info,
-                    self.sighting.last_info_at,
-                    self.sighting.raw_info,
-                ) = (None, None, None);
+                (self.sighting.last_info, self.sighting.last_info_at, self.sighting.raw_info) = (None, None, None);
             }
             self.changed = true;
         }
@@ -260,10 +256,7 @@ impl SightingBuilder {
 
     /// Returns the event for a replica that has begun or ceased to refuse reads since the last publication.
     pub(super) fn read_event(&self, group: &Group, address: Address) -> Option<Event> {
-        let (did, does) = (
-            self.published.unwrap_or_default().refuses_reads,
-            self.sighting.refuses_reads(),
-        );
+        let (did, does) = (self.published.unwrap_or_default().refuses_reads, self.sighting.refuses_reads());
         (did != does && address != group.primary).then(|| {
             let instance = instance_ref(group, address);
             Event::local(Some(group.id), EventKind::Unreadable { instance, is_over: did })
@@ -289,11 +282,7 @@ impl SightingBuilder {
         }
         let news = Some(self.news());
         let is_news = std::mem::replace(&mut self.published, news) != news;
-        let change = if is_news {
-            SightingChange::Significant
-        } else {
-            SightingChange::Ages
-        };
+        let change = if is_news { SightingChange::Significant } else { SightingChange::Ages };
         Some((self.sighting.clone(), change))
     }
 }
@@ -308,16 +297,9 @@ fn put<T: PartialEq>(field: &mut T, value: T) -> bool {
 /// Returns the instance as events identify it.
 fn instance_ref(group: &Group, address: Address) -> InstanceRef {
     if address == group.primary {
-        return InstanceRef::Primary {
-            group: group.name.clone(),
-            address,
-        };
+        return InstanceRef::Primary { group: group.name.clone(), address };
     }
-    InstanceRef::Replica {
-        group: group.name.clone(),
-        address,
-        primary: group.primary,
-    }
+    InstanceRef::Replica { group: group.name.clone(), address, primary: group.primary }
 }
 
 /// Returns the `+sdown` or `-sdown` event for a change of verdict. Changes between Unknown and Up

@@ -24,13 +24,8 @@ pub(super) fn after(state: &State, command: Command) -> Arc<State> {
 
 /// The state with one more group, whose primary is at this port.
 pub(super) fn with_group(state: &State, port: usize) -> Arc<State> {
-    let monitor = Command::Monitor {
-        host: None,
-        name: name(port),
-        primary: address(port),
-        quorum: 1,
-        settings: Vec::new(),
-    };
+    let monitor =
+        Command::Monitor { host: None, name: name(port), primary: address(port), quorum: 1, settings: Vec::new() };
     after(state, monitor)
 }
 
@@ -48,10 +43,7 @@ pub(super) fn with_member(state: &State, group: usize, port: usize) -> Arc<State
 /// A group with its primary at port 1, a replica at port 2, and these settings.
 pub(super) fn group(settings: &[Setting]) -> Arc<Group> {
     let state = with_member(&with_group(&State::default(), 1), 1, 2);
-    let set = Command::Set {
-        name: name(1),
-        settings: settings.to_vec(),
-    };
+    let set = Command::Set { name: name(1), settings: settings.to_vec() };
     let state = if settings.is_empty() { state } else { after(&state, set) };
     state.group_named("group1").unwrap().clone()
 }

@@ -132,14 +132,8 @@ fn fit_replicas(
     sightings: &BTreeMap<Address, Sighting>,
     (times, now): (ClockReading, Instant),
 ) -> BTreeSet<Address> {
-    let input = PlannerInput {
-        group,
-        sightings,
-        tally: &Tally::default(),
-        fleet: state,
-        node: NodeId::default(),
-        times,
-    };
+    let input =
+        PlannerInput { group, sightings, tally: &Tally::default(), fleet: state, node: NodeId::default(), times };
     planner::eligible_replicas(&input, now)
 }
 
@@ -173,17 +167,9 @@ mod tests {
         let mut reporter = VoteReporter::new(7);
         reporter.leadership_changed(true, NOW);
         assert!(report(&mut reporter, &[], NOW).whole);
-        assert_eq!(
-            (reporter.due(), reporter.reports_changes()),
-            (None, false),
-            "one at a time"
-        );
+        assert_eq!((reporter.due(), reporter.reports_changes()), (None, false), "one at a time");
         reporter.on_ack(Some(&VoteAck::Taken), NOW.plus(20));
-        assert_eq!(
-            reporter.due(),
-            Some(NOW.plus(IDLE_REFRESH_MS)),
-            "counted from the report before"
-        );
+        assert_eq!(reporter.due(), Some(NOW.plus(IDLE_REFRESH_MS)), "counted from the report before");
         assert!(reporter.reports_changes());
         assert!(!report(&mut reporter, &[], NOW.plus(30)).whole);
     }
@@ -193,15 +179,8 @@ mod tests {
         let state = crate::probing::testing::with_group(&State::default(), 1);
         let group = state.group_named("group1").unwrap();
         for is_down in [true, false] {
-            let verdict = if is_down {
-                Verdict::Down { since: NOW }
-            } else {
-                Verdict::Up
-            };
-            let sighting = Sighting {
-                verdict,
-                ..Sighting::default()
-            };
+            let verdict = if is_down { Verdict::Down { since: NOW } } else { Verdict::Up };
+            let sighting = Sighting { verdict, ..Sighting::default() };
             let seen = |_| BTreeMap::from([(group.primary, sighting.clone())]);
             let mut reporter = VoteReporter::new(7);
             reporter.leadership_changed(true, NOW);
@@ -216,17 +195,10 @@ mod tests {
     fn a_down_vote_from_an_isolation_counts_only_after_some_seconds_of_contact() {
         let state = crate::probing::testing::with_group(&State::default(), 1);
         let group = state.group_named("group1").unwrap();
-        let isolation = Isolation {
-            from: NOW.minus(8_000),
-            until: NOW,
-        };
+        let isolation = Isolation { from: NOW.minus(8_000), until: NOW };
         // Returns how long after the isolation the vote is Down.
         let down_after_ms = |since: Instant, refused: bool| {
-            let sighting = Sighting {
-                verdict: Verdict::Down { since },
-                refused,
-                ..Sighting::default()
-            };
+            let sighting = Sighting { verdict: Verdict::Down { since }, refused, ..Sighting::default() };
             let seen = |_| BTreeMap::from([(group.primary, sighting.clone())]);
             let mut reporter = VoteReporter::new(7);
             reporter.leadership_changed(true, since);
@@ -254,10 +226,7 @@ mod tests {
         assert_eq!(reporter.due(), Some(NOW.plus(110)));
         assert!(report(&mut reporter, &[], NOW.plus(110)).whole);
         reporter.on_ack(None, NOW.plus(120));
-        assert_eq!(
-            (reporter.due(), reporter.reports_changes()),
-            (Some(NOW.plus(210)), false)
-        );
+        assert_eq!((reporter.due(), reporter.reports_changes()), (Some(NOW.plus(210)), false));
     }
 
     #[test]

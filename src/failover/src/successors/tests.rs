@@ -20,23 +20,12 @@ fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
         let text =
             format!("run_id:a redis_version:7.0.15 role:{role} master_link_status:up {words} ").replace(' ', "\r\n");
         let last_info = parse_info(text.as_bytes()).ok().map(Arc::new);
-        seen.insert(
-            address,
-            Sighting {
-                last_info,
-                ..Sighting::default()
-            },
-        );
+        seen.insert(address, Sighting { last_info, ..Sighting::default() });
         let reply = |name: &str| {
-            let value = words
-                .split(' ')
-                .find_map(|word| word.strip_prefix(name)?.strip_prefix(':'));
+            let value = words.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix(':'));
             Reply::Array(Reply::bulks(value.into_iter().flat_map(|value| [name, value])))
         };
-        setups.insert(
-            address,
-            Arc::new(InstanceSetup::read(&InstanceSetup::NAMES.map(reply), None)),
-        );
+        setups.insert(address, Arc::new(InstanceSetup::read(&InstanceSetup::NAMES.map(reply), None)));
     }
     compare(&group, &seen, &setups)
 }
@@ -47,70 +36,22 @@ fn a_difference_is_a_problem_only_if_the_present_clients_would_fail() {
     for (primary, replica, word, harm) in [
         ("", "maxmemory:1000 used_memory:999", "maxmemory", Some(RefusesWrites)),
         ("", "maxmemory:1000 used_memory:9", "maxmemory", None),
-        (
-            cache,
-            "maxmemory:1000 maxmemory_policy:noeviction",
-            "policy",
-            Some(RefusesWrites),
-        ),
-        (
-            cache,
-            "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=0",
-            "policy",
-            Some(RefusesWrites),
-        ),
-        (
-            cache,
-            "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=9",
-            "policy",
-            None,
-        ),
-        (
-            "maxmemory:1000 maxmemory_policy:allkeys-lru",
-            "maxmemory:1000",
-            "policy",
-            None,
-        ),
-        (
-            "maxclients:900 connected_clients:300",
-            "maxclients:100",
-            "maxclients",
-            Some(RefusesClients),
-        ),
-        (
-            "maxclients:900 connected_clients:30",
-            "maxclients:100",
-            "maxclients",
-            None,
-        ),
-        (
-            "databases:16 db4:keys=1",
-            "databases:4",
-            "databases",
-            Some(RefusesClients),
-        ),
+        (cache, "maxmemory:1000 maxmemory_policy:noeviction", "policy", Some(RefusesWrites)),
+        (cache, "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=0", "policy", Some(RefusesWrites)),
+        (cache, "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=9", "policy", None),
+        ("maxmemory:1000 maxmemory_policy:allkeys-lru", "maxmemory:1000", "policy", None),
+        ("maxclients:900 connected_clients:300", "maxclients:100", "maxclients", Some(RefusesClients)),
+        ("maxclients:900 connected_clients:30", "maxclients:100", "maxclients", None),
+        ("databases:16 db4:keys=1", "databases:4", "databases", Some(RefusesClients)),
         ("databases:16 db3:keys=1", "databases:4", "databases", None),
         ("module:name=bf,ver=1", "", "(bf)", Some(RefusesClients)),
         ("module:name=bf,ver=1 redis_version:8.2.0", "", "(bf)", None),
         ("tls-port:1", "tls-port:0", "tls-port", Some(RefusesClients)),
-        (
-            "tls-port:1 tls-replication:no",
-            "tls-port:2 tls-replication:yes",
-            "tls-replication",
-            Some(RefusesClients),
-        ),
-        (
-            "",
-            "min_slaves_good_slaves:0",
-            "min-replicas-to-write 1",
-            Some(RefusesWrites),
-        ),
+        ("tls-port:1 tls-replication:no", "tls-port:2 tls-replication:yes", "tls-replication", Some(RefusesClients)),
+        ("", "min_slaves_good_slaves:0", "min-replicas-to-write 1", Some(RefusesWrites)),
     ] {
         let found = differences(primary, replica, 100);
-        assert!(
-            matches!(&found[..], [one] if one.harm == harm && one.text.contains(word)),
-            "{replica}: {found:?}"
-        );
+        assert!(matches!(&found[..], [one] if one.harm == harm && one.text.contains(word)), "{replica}: {found:?}");
         assert_eq!(differences(primary, replica, 0), [], "priority 0");
     }
 }
@@ -118,10 +59,7 @@ fn a_difference_is_a_problem_only_if_the_present_clients_would_fail() {
 #[test]
 fn a_replica_with_more_or_with_unknown_settings_does_not_differ() {
     let primary = "maxmemory:1000 maxclients:100 databases:4 tls-port:1 module:name=vectorset";
-    for replica in [
-        "maxmemory:9000 maxclients:900 databases:16 tls-port:1 module:name=bf",
-        "",
-    ] {
+    for replica in ["maxmemory:9000 maxclients:900 databases:16 tls-port:1 module:name=bf", ""] {
         assert_eq!(differences(primary, replica, 100), []);
     }
 }

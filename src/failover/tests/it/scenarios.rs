@@ -74,11 +74,7 @@ fn scenarios_go_as_written() {
             wrong.push(format!("{}:\n{}", path.display(), first_difference(&expected, &actual)));
         }
     }
-    assert!(
-        wrong.is_empty(),
-        "scenarios differ (CFGSERVER_UPDATE_EXPECTED=1 rewrites them):\n{}",
-        wrong.join("\n")
-    );
+    assert!(wrong.is_empty(), "scenarios differ (CFGSERVER_UPDATE_EXPECTED=1 rewrites them):\n{}", wrong.join("\n"));
 }
 
 /// A case that no history reaches is dead code, and one that the manual lacks cannot be looked up.
@@ -92,9 +88,7 @@ fn every_case_has_a_scenario_and_a_row_in_the_manual() {
 
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/decisions.md");
     let manual = fs::read_to_string(manual).unwrap();
-    let rows = manual
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
+    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     let listed = BTreeSet::from_iter(rows.map(|(case, _)| case));
     assert_eq!(listed, BTreeSet::from_iter(Case::ALL.iter().map(|case| case.name())));
 }

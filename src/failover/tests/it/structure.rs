@@ -10,11 +10,7 @@ const OPERATORS_MAX: usize = 10;
 /// Returns the code of each module below `planner`, without tests and comments, by its path.
 fn modules() -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    read(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/planner"),
-        "",
-        &mut found,
-    );
+    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/planner"), "", &mut found);
     assert!(found.contains_key("rules::waiting"), "{:?}", found.keys());
     found
 }
@@ -46,11 +42,7 @@ fn imports() -> BTreeMap<String, BTreeSet<String>> {
             let (parent, names) = statement.rsplit_once("::").unwrap_or(("", statement));
             for name in names.split(['{', '}', ',', ' ', '\n']).filter(|name| !name.is_empty()) {
                 let path = format!("{parent}::{name}");
-                let source = if modules.contains_key(&path) {
-                    path
-                } else {
-                    parent.to_owned()
-                };
+                let source = if modules.contains_key(&path) { path } else { parent.to_owned() };
                 assert!(modules.contains_key(&source), "{module} imports {name} from no module");
                 used.insert(source);
             }
@@ -63,10 +55,7 @@ fn imports() -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn no_modules_form_a_cycle() {
     let mut left = imports();
-    while let Some(leaf) = left
-        .iter()
-        .find(|(_, used)| !used.iter().any(|other| left.contains_key(other)))
-    {
+    while let Some(leaf) = left.iter().find(|(_, used)| !used.iter().any(|other| left.contains_key(other))) {
         left.remove(&leaf.0.clone());
     }
     assert!(left.is_empty(), "these are in a cycle, or use one: {:?}", left.keys());
@@ -91,15 +80,7 @@ fn facts_use_no_rule_and_rules_no_step() {
 #[test]
 fn rules_read_no_replication_id_or_offset() {
     for (module, code) in modules().iter().filter(|(module, _)| module.starts_with("rules::")) {
-        for word in [
-            "lineage",
-            "replid",
-            "_offset",
-            "offset()",
-            ".offset",
-            "position()",
-            "histories",
-        ] {
+        for word in ["lineage", "replid", "_offset", "offset()", ".offset", "position()", "histories"] {
             assert!(!code.contains(word), "{module} reads {word}: add a fact instead");
         }
     }
@@ -111,10 +92,7 @@ fn no_function_has_too_many_conditions() {
         for function in code.split("fn ").skip(1) {
             let name = function.split(['(', '<']).next().unwrap();
             // Some of these begin a closure, which only makes the limit stricter.
-            let operators = function
-                .split_whitespace()
-                .filter(|word| ["&&", "||"].contains(word))
-                .count();
+            let operators = function.split_whitespace().filter(|word| ["&&", "||"].contains(word)).count();
             assert!(
                 operators <= OPERATORS_MAX || name == "broken_rule",
                 "{module}::{name} has {operators}: name its cases, or add a fact"

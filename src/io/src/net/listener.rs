@@ -22,11 +22,7 @@ pub fn listen(address: SocketAddr) -> io::Result<Listener> {
 impl BoundSocket {
     pub fn listen(self) -> io::Result<Listener> {
         let socket = self.0.listen()?;
-        Ok(Listener {
-            socket,
-            tls: None,
-            check: TlsCheck::Handshake,
-        })
+        Ok(Listener { socket, tls: None, check: TlsCheck::Handshake })
     }
 }
 
@@ -50,10 +46,7 @@ impl Listener {
     /// reject their requests, except those that need neither.
     #[must_use]
     pub fn with_per_request_tls_check(self) -> Self {
-        Self {
-            check: TlsCheck::EachRequest,
-            ..self
-        }
+        Self { check: TlsCheck::EachRequest, ..self }
     }
 
     /// Accepts the next connection and returns it with its remote address. Socket options are not

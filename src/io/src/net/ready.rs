@@ -18,14 +18,7 @@ thread_local! {
 /// local ports. Nothing was sent in that case, so the error must not count against the peer.
 pub fn is_resource_exhaustion(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    let shortages = [
-        Errno::MFILE,
-        Errno::NFILE,
-        Errno::NOBUFS,
-        Errno::NOMEM,
-        Errno::NOSPC,
-        Errno::ADDRNOTAVAIL,
-    ];
+    let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::NOSPC, Errno::ADDRNOTAVAIL];
     Errno::from_io_error(error).is_some_and(|errno| shortages.contains(&errno))
 }
 

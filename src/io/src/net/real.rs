@@ -101,10 +101,7 @@ pub fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
 /// Enables `TCP_NODELAY`, and TCP keepalive to detect dead peers.
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE)
-        .with_interval(KEEPALIVE / 4)
-        .with_retries(4);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 4).with_retries(4);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
@@ -118,11 +115,7 @@ pub(super) fn read_arrived(stream: &TcpStream, chunk: &mut [u8]) -> io::Result<u
         let count = (&*SockRef::from(stream)).read(chunk)?;
         read = Some(count);
         let was_all = (1..chunk.len()).contains(&count);
-        if was_all {
-            Err(io::ErrorKind::WouldBlock.into())
-        } else {
-            Ok(())
-        }
+        if was_all { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
     });
     match read {
         Some(count) => Ok(count),
@@ -189,9 +182,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), acknowledged)
-            .await
-            .unwrap();
+        tokio::time::timeout(Duration::from_secs(30), acknowledged).await.unwrap();
     }
 
     #[tokio::test]

@@ -29,10 +29,7 @@ struct State {
 
 impl Session {
     pub(super) fn new(connection: impl Into<Connection>) -> Self {
-        Self(Mutex::new(State {
-            connection: connection.into(),
-            finishing: false,
-        }))
+        Self(Mutex::new(State { connection: connection.into(), finishing: false }))
     }
 
     fn state(&self) -> Guard<'_, State> {

@@ -130,17 +130,11 @@ async fn secure(
 
 impl StreamSecurity {
     fn plain() -> Self {
-        Self {
-            session: OnceLock::from(None),
-            offer: None,
-        }
+        Self { session: OnceLock::from(None), offer: None }
     }
 
     fn by(session: Box<Session>) -> Self {
-        Self {
-            session: OnceLock::from(Some(session)),
-            offer: None,
-        }
+        Self { session: OnceLock::from(Some(session)), offer: None }
     }
 }
 
@@ -152,10 +146,7 @@ impl Stream {
     pub(super) fn accepted(socket: TcpStream, offer: Option<TlsOffer>) -> Self {
         let security = match offer {
             None => StreamSecurity::plain(),
-            offer => StreamSecurity {
-                session: OnceLock::new(),
-                offer,
-            },
+            offer => StreamSecurity { session: OnceLock::new(), offer },
         };
         Self::new(socket, security)
     }
@@ -314,10 +305,7 @@ impl Stream {
 
     /// Detaches the connection from its runtime.
     pub fn detach(self) -> io::Result<DetachedStream> {
-        Ok(DetachedStream {
-            socket: socket::detach(self.socket)?,
-            security: self.security,
-        })
+        Ok(DetachedStream { socket: socket::detach(self.socket)?, security: self.security })
     }
 }
 

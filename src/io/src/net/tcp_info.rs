@@ -16,13 +16,7 @@ const SINCE_ACKNOWLEDGEMENT_MS: usize = 14;
 #[derive(Clone, Copy)]
 struct TcpInfo;
 
-getsockopt_impl!(
-    TcpInfo,
-    libc::IPPROTO_TCP,
-    libc::TCP_INFO,
-    Words,
-    nix::sys::socket::sockopt::GetStruct<Words>
-);
+getsockopt_impl!(TcpInfo, libc::IPPROTO_TCP, libc::TCP_INFO, Words, nix::sys::socket::sockopt::GetStruct<Words>);
 
 /// Returns the time since the peer's last acknowledgement, unless a segment still awaits one. A peer that receives nothing may
 /// retransmit its own data, which counts as an acknowledgement too.

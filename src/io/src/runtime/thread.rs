@@ -89,9 +89,7 @@ pub fn run_all(works: Vec<Box<dyn FnOnce() + Send + '_>>) {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         for _ in 1..threads.min(processors) {
             // Ignore a failed spawn: the calling thread runs whatever jobs remain.
-            _ = thread::Builder::new()
-                .name("cfgserver-work".to_owned())
-                .spawn_scoped(scope, work_on);
+            _ = thread::Builder::new().name("cfgserver-work".to_owned()).spawn_scoped(scope, work_on);
         }
         work_on();
     });

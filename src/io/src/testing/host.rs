@@ -50,12 +50,7 @@ impl Host {
         Self(Arc::new(Machine {
             name: name.into(),
             address,
-            state: Mutex::new(State {
-                random: seed,
-                wall_offset_ms: 0,
-                stopped: false,
-                waiting: Vec::new(),
-            }),
+            state: Mutex::new(State { random: seed, wall_offset_ms: 0, stopped: false, waiting: Vec::new() }),
         }))
     }
 
@@ -74,10 +69,7 @@ impl Host {
 
     /// Runs `task` and all tasks that it spawns on this machine.
     pub fn run<F: Future>(&self, task: F) -> HostFuture<F> {
-        HostFuture {
-            host: Some(self.clone()),
-            task: Box::pin(task),
-        }
+        HostFuture { host: Some(self.clone()), task: Box::pin(task) }
     }
 
     /// Suspends the process, like SIGSTOP: none of its tasks runs.
@@ -126,10 +118,7 @@ impl Host {
 
 /// Binds `task` to the machine of the calling task.
 pub fn on_current_host<F: Future>(task: F) -> HostFuture<F> {
-    HostFuture {
-        host: Host::current(),
-        task: Box::pin(task),
-    }
+    HostFuture { host: Host::current(), task: Box::pin(task) }
 }
 
 /// A future bound to a simulated machine. It makes no progress while that machine's process is

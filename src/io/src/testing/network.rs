@@ -43,9 +43,7 @@ impl Bound {
     pub(crate) fn listen(self) -> io::Result<TcpListener> {
         let any = SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), self.0.port());
         let unready = || io::Error::other("a simulated port is bound at once");
-        let listener = turmoil::net::TcpListener::bind(any)
-            .now_or_never()
-            .ok_or_else(unready)??;
+        let listener = turmoil::net::TcpListener::bind(any).now_or_never().ok_or_else(unready)??;
         let address = listener.local_addr()?;
         let (backlog, accepted) = mpsc::channel(BACKLOG);
         tasks::spawn_in_kernel(async move {
@@ -56,10 +54,7 @@ impl Bound {
                 }
             }
         });
-        Ok(TcpListener {
-            address,
-            accepted: tokio::sync::Mutex::new(accepted),
-        })
+        Ok(TcpListener { address, accepted: tokio::sync::Mutex::new(accepted) })
     }
 }
 
@@ -90,8 +85,7 @@ pub(crate) async fn connect(host_port: &str, limit: Duration) -> io::Result<TcpS
 /// Resolves `host` if it is an IP address: the simulation has no host names.
 pub async fn resolve(host: String, _limit: Duration) -> io::Result<Vec<IpAddr>> {
     let ip = host.parse();
-    ip.map(|ip| vec![ip])
-        .map_err(|_| io::Error::new(io::ErrorKind::NotFound, "only addresses are known here"))
+    ip.map(|ip| vec![ip]).map_err(|_| io::Error::new(io::ErrorKind::NotFound, "only addresses are known here"))
 }
 
 pub fn source_address(_to: SocketAddr) -> io::Result<IpAddr> {

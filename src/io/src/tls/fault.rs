@@ -28,10 +28,7 @@ pub enum TlsErrorKind {
 
 impl TlsError {
     fn new(kind: TlsErrorKind, text: impl Into<String>) -> Self {
-        Self {
-            kind,
-            text: text.into(),
-        }
+        Self { kind, text: text.into() }
     }
 
     pub(super) fn no_ca() -> Self {
@@ -68,10 +65,9 @@ impl From<Error> for TlsError {
             }
             Error::InvalidMessage(_) => Self::not_tls(),
             Error::NoCertificatesPresented => Self::new(Other, "the other side has no certificate"),
-            Error::PeerIncompatible(reason) => Self::new(
-                Other,
-                format!("the two sides have no version or cipher of TLS in common ({reason:?})"),
-            ),
+            Error::PeerIncompatible(reason) => {
+                Self::new(Other, format!("the two sides have no version or cipher of TLS in common ({reason:?})"))
+            }
             _ => Self::new(Other, error.to_string()),
         }
     }
@@ -86,10 +82,9 @@ fn of_alert(alert: AlertDescription) -> TlsError {
             (Refused, "the other side asks for a certificate, and there is none")
         }
         // TLS 1.2 servers send this alert when the client presents no certificate.
-        AlertDescription::HandshakeFailure => (
-            Refused,
-            "the other side ended the handshake: it asks for a certificate, or for another cipher",
-        ),
+        AlertDescription::HandshakeFailure => {
+            (Refused, "the other side ended the handshake: it asks for a certificate, or for another cipher")
+        }
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateRevoked

@@ -31,26 +31,18 @@ pub(super) struct TlsFile {
 
 impl TlsFile {
     pub(super) fn new(option: &'static str, path: &Path) -> Self {
-        Self {
-            option,
-            path: path.to_owned(),
-        }
+        Self { option, path: path.to_owned() }
     }
 
     pub(super) fn refuse(&self, fault: impl Into<String>) -> TlsFileError {
-        TlsFileError {
-            of: self.clone(),
-            fault: fault.into(),
-        }
+        TlsFileError { of: self.clone(), fault: fault.into() }
     }
 
     /// The certificates in the file; at least one.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
         let (content, sections) = self.read()?;
         let has_key = sections.iter().any(|(kind, _)| is_key(*kind));
-        let certificates = sections
-            .into_iter()
-            .filter_map(|(kind, der)| CertificateDer::from_pem(kind, der));
+        let certificates = sections.into_iter().filter_map(|(kind, der)| CertificateDer::from_pem(kind, der));
         let certificates: Vec<_> = certificates.collect();
         match certificates.is_empty() {
             false => Ok(certificates),
@@ -69,9 +61,7 @@ impl TlsFile {
             );
         }
         let has_certificate = sections.iter().any(|(kind, _)| *kind == SectionKind::Certificate);
-        let key = sections
-            .into_iter()
-            .find_map(|(kind, der)| PrivateKeyDer::from_pem(kind, der));
+        let key = sections.into_iter().find_map(|(kind, der)| PrivateKeyDer::from_pem(kind, der));
         key.ok_or_else(|| {
             if is_encrypted(&content) {
                 self.refuse(ENCRYPTED)
@@ -102,11 +92,7 @@ impl TlsFile {
             sections.push(section);
         }
         // Keep the raw bytes of a file without PEM sections: `not_pem` recognizes DER by its first byte.
-        let content = if sections.is_empty() {
-            content
-        } else {
-            lines.into_bytes()
-        };
+        let content = if sections.is_empty() { content } else { lines.into_bytes() };
         Ok((content, sections))
     }
 }
@@ -119,9 +105,7 @@ const DASHES: &str = "-----";
 fn in_lines(content: &[u8]) -> String {
     let decoded = text::decode(content);
     // PEM contains no backslashes, so a literal `\r` or `\n` is an escaped line break.
-    let text = String::from_utf8_lossy(&decoded)
-        .replace("\\r", "\n")
-        .replace("\\n", "\n");
+    let text = String::from_utf8_lossy(&decoded).replace("\\r", "\n").replace("\\n", "\n");
     let mut lines = String::with_capacity(text.len() + 64);
     for part in text.split(DASHES) {
         let is_marker = (part.starts_with("BEGIN ") || part.starts_with("END ")) && !part.contains('\n');
@@ -151,10 +135,7 @@ const ENCRYPTED: &str = "the key is encrypted: save it without a passphrase (ope
 type Section = (SectionKind, Vec<u8>);
 
 fn is_key(kind: SectionKind) -> bool {
-    matches!(
-        kind,
-        SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey
-    )
+    matches!(kind, SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey)
 }
 
 /// Whether the file contains a passphrase-protected key, in PKCS#8 or legacy format.

@@ -62,12 +62,7 @@ impl TlsConfigs {
         let certificate = files.server.as_ref();
         let certificate = certificate.map(|own| TlsFile::new("tls-cert-file", &own.certificate));
         let Some(place) = ca.or(certificate) else {
-            return Ok(Self {
-                server: None,
-                server_of_probes: None,
-                client: None,
-                expiry,
-            });
+            return Ok(Self { server: None, server_of_probes: None, client: None, expiry });
         };
         let general = |error: String| place.refuse(error);
         let accepts = |auth_clients| {
@@ -80,12 +75,7 @@ impl TlsConfigs {
         };
         let (server_of_all, server_of_probes) = (accepts(files.auth_clients)?, accepts(of_probes)?);
         let clients = roots.map(|roots| clients(roots, client.or(server)));
-        Ok(Self {
-            server: server_of_all,
-            server_of_probes,
-            client: clients.transpose().map_err(general)?,
-            expiry,
-        })
+        Ok(Self { server: server_of_all, server_of_probes, client: clients.transpose().map_err(general)?, expiry })
     }
 }
 
@@ -141,9 +131,7 @@ fn accepts(
         }
     };
     let config = config.with_client_cert_verifier(verifier);
-    Ok(Arc::new(
-        config.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-    ))
+    Ok(Arc::new(config.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
 }
 
 fn clients(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Result<TlsClientConfigs, String> {

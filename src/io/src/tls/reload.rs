@@ -28,13 +28,7 @@ pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<FileStamp>> {
 
 pub fn file_stamp(path: &Path) -> Option<FileStamp> {
     let metadata = fs::metadata(path).ok()?;
-    Some((
-        metadata.dev(),
-        metadata.ino(),
-        metadata.size(),
-        metadata.mtime(),
-        metadata.mtime_nsec(),
-    ))
+    Some((metadata.dev(), metadata.ino(), metadata.size(), metadata.mtime(), metadata.mtime_nsec()))
 }
 
 impl Tls {
@@ -87,9 +81,7 @@ impl Tls {
     /// Logs which certificates expire soon. Returns whether there are any.
     pub(super) fn warn_of_expiry(&self, now: Timestamp) -> bool {
         let ends = self.expiry().all();
-        let near = ends
-            .into_iter()
-            .filter(|(_, end)| end.0 < now.0.saturating_add(CertificateExpiry::SOON_MS));
+        let near = ends.into_iter().filter(|(_, end)| end.0 < now.0.saturating_add(CertificateExpiry::SOON_MS));
         let mut warned = false;
         for (option, end) in near {
             warned = true;

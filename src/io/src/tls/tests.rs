@@ -40,40 +40,21 @@ fn the_error_names_the_file_and_what_is_wrong_with_it() {
     Tls::load(good.clone()).unwrap();
     let own = good.server.clone().unwrap();
     let with = |certificate: &Path, key: &Path| TlsFiles {
-        server: Some(CertificateFiles {
-            certificate: certificate.to_owned(),
-            key: key.to_owned(),
-        }),
+        server: Some(CertificateFiles { certificate: certificate.to_owned(), key: key.to_owned() }),
         ..good.clone()
     };
     let (certificate, key) = (own.certificate.as_path(), own.key.as_path());
     let missing = authority.file("missing");
     refused(&with(&missing, key), "tls-cert-file", &missing, "cannot be read");
-    refused(
-        &with(key, key),
-        "tls-cert-file",
-        key,
-        "contains a private key but no certificate",
-    );
+    refused(&with(key, key), "tls-cert-file", key, "contains a private key but no certificate");
     let (_, other) = authority.issue("other");
-    refused(
-        &with(certificate, &other),
-        "tls-key-file",
-        &other,
-        "does not match the certificate",
-    );
+    refused(&with(certificate, &other), "tls-key-file", &other, "does not match the certificate");
     let odd = authority.file("odd");
     for (content, fault) in [
         ("", "is empty"),
         ("hello", "contains no private key in PEM format"),
-        (
-            "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",
-            "is encrypted",
-        ),
-        (
-            &fs::read_to_string(certificate).unwrap(),
-            "contains a certificate but no private key",
-        ),
+        ("-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n", "is encrypted"),
+        (&fs::read_to_string(certificate).unwrap(), "contains a certificate but no private key"),
     ] {
         write_key(&odd, content);
         refused(&with(certificate, &odd), "tls-key-file", &odd, fault);
@@ -89,12 +70,7 @@ fn certificates_and_keys_are_read_as_people_save_them() {
     let own = good.server.clone().unwrap();
     let all = [own.certificate, own.key, good.ca.clone().unwrap()];
     let texts = all.each_ref().map(|path| fs::read_to_string(path).unwrap());
-    let utf16 = |text: &str| {
-        format!("\u{feff}{text}")
-            .encode_utf16()
-            .flat_map(u16::to_le_bytes)
-            .collect()
-    };
+    let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     type Form<'a> = (&'a str, &'a dyn Fn(&str) -> Vec<u8>);
     let forms: [Form<'_>; 8] = [
         ("byte order mark", &|text| format!("\u{feff}{text}").into_bytes()),
@@ -160,16 +136,10 @@ async fn certificates_are_verified_against_the_ca_and_the_name() {
     let error = fault(connected(&server, &other_name).await.unwrap_err());
     assert_eq!(error.kind, TlsErrorKind::Untrusted, "{error}");
     assert!(error.to_string().contains("server.test"), "{error}");
-    let own_ca = TlsFiles {
-        ca: Some(stranger.ca()),
-        ..files(&authority, "client")
-    };
+    let own_ca = TlsFiles { ca: Some(stranger.ca()), ..files(&authority, "client") };
     let error = connected(&server, &TlsClient::new(Tls::load(own_ca).unwrap(), "")).await;
     assert_eq!(fault(error.unwrap_err()).kind, TlsErrorKind::Untrusted);
-    let unknown = TlsFiles {
-        ca: Some(authority.ca()),
-        ..files(&stranger, "client")
-    };
+    let unknown = TlsFiles { ca: Some(authority.ca()), ..files(&stranger, "client") };
     let error = connected(&server, &TlsClient::new(Tls::load(unknown).unwrap(), "")).await;
     assert_eq!(fault(error.unwrap_err()).kind, TlsErrorKind::Refused);
     let nowhere = net::connect_with_tls(Some(&TlsClient::new(Tls::default(), "")), "127.0.0.1:1", LIMIT).await;
@@ -185,11 +155,7 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
     };
     let client = |server| {
         let ca = Some(authority.ca());
-        let files = TlsFiles {
-            server,
-            ca,
-            ..TlsFiles::default()
-        };
+        let files = TlsFiles { server, ca, ..TlsFiles::default() };
         TlsClient::new(Tls::load(files).unwrap(), "")
     };
     let (without, with) = (client(None), client(files(&authority, "client").server));
@@ -198,16 +164,10 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
         std::io::Result::Ok(accepted.unmet_tls_requirement())
     };
     assert!(connected(&server(AuthClients::Yes), &without).await.is_err());
-    assert_eq!(
-        unmet(AuthClients::Yes, &without).await.unwrap(),
-        Some(UnmetTlsRequirement::Certificate)
-    );
+    assert_eq!(unmet(AuthClients::Yes, &without).await.unwrap(), Some(UnmetTlsRequirement::Certificate));
     assert_eq!(unmet(AuthClients::Yes, &with).await.unwrap(), None);
     let wrong = client(files(&stranger, "client").server);
-    assert!(
-        unmet(AuthClients::Yes, &wrong).await.is_err(),
-        "a wrong certificate is refused at once"
-    );
+    assert!(unmet(AuthClients::Yes, &wrong).await.is_err(), "a wrong certificate is refused at once");
     for auth_clients in [AuthClients::No, AuthClients::Optional] {
         assert_eq!(unmet(auth_clients, &without).await.unwrap(), None, "none is needed");
     }
@@ -223,10 +183,7 @@ async fn a_listener_can_leave_the_check_of_certificates_to_each_request() {
         std::io::Result::Ok(accepted.unmet_tls_requirement())
     };
     assert!(plain(|listener| listener).await.is_err());
-    assert_eq!(
-        plain(Listener::with_per_request_tls_check).await.unwrap(),
-        Some(UnmetTlsRequirement::Tls)
-    );
+    assert_eq!(plain(Listener::with_per_request_tls_check).await.unwrap(), Some(UnmetTlsRequirement::Tls));
 }
 
 /// More than the sockets hold in both directions, read late: nothing is lost, and nobody waits for ever.
@@ -287,10 +244,7 @@ async fn a_detached_session_goes_on_and_unread_bytes_make_it_readable() {
     one.write_all(b"abc").await.unwrap();
     assert_eq!(other.read_u8().await.unwrap(), b'a');
     let mut other = other.detach().unwrap().attach().unwrap();
-    tokio::time::timeout(LIMIT, other.readable())
-        .await
-        .expect("two bytes are left")
-        .unwrap();
+    tokio::time::timeout(LIMIT, other.readable()).await.expect("two bytes are left").unwrap();
     let mut rest = [0; 2];
     other.read_exact(&mut rest).await.unwrap();
     assert_eq!(&rest, b"bc");

@@ -21,9 +21,7 @@ impl ServerCertVerifier for AnyNameVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self
-            .0
-            .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        let verified = self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
             // rustls checks the name last, so a name mismatch means that all other checks passed.
             Err(Error::InvalidCertificate(

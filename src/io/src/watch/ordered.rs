@@ -34,10 +34,7 @@ pub(super) struct Sender<T> {
 
 impl<T> Sender<T> {
     pub(super) fn new(value: T) -> Self {
-        Self {
-            inner: Some(watch::Sender::new(value)),
-            waiting: Arc::default(),
-        }
+        Self { inner: Some(watch::Sender::new(value)), waiting: Arc::default() }
     }
 
     fn inner(&self) -> &watch::Sender<T> {
@@ -87,10 +84,7 @@ impl<T: Default> Default for Sender<T> {
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
-        Self {
-            inner: self.inner.clone(),
-            waiting: self.waiting.clone(),
-        }
+        Self { inner: self.inner.clone(), waiting: self.waiting.clone() }
     }
 }
 

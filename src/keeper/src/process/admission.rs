@@ -119,10 +119,7 @@ impl Keeper {
         let mut why = "no instance of the group can check the password".to_owned();
         for source in group.sources {
             let tls = InstanceTarget::new(source, &group.login).with_tls(&self.config.tls).tls;
-            let place = HostPort {
-                host: source.ip.to_string(),
-                port: source.port,
-            };
+            let place = HostPort { host: source.ip.to_string(), port: source.port };
             let Ok(mut link) = Link::dial(&place, tls.as_ref(), login.clone(), AUTH_TIMEOUT).await else {
                 continue;
             };

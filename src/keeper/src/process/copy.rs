@@ -67,10 +67,7 @@ pub(super) async fn forward_full_resync(
         let history = kept.history();
         // Accept `Ahead` too: the instance announces the snapshot's offset before the keeper has received the writes up
         // to it, and they arrive during the transfer.
-        if !matches!(
-            history.extent().offer(&copy.replid, next),
-            PsyncOffer::Continue | PsyncOffer::Ahead
-        ) {
+        if !matches!(history.extent().offer(&copy.replid, next), PsyncOffer::Continue | PsyncOffer::Ahead) {
             return Err("the keeper's history does not continue from the snapshot".to_owned());
         }
         history.generation
@@ -92,10 +89,8 @@ pub(super) async fn forward_full_resync(
     // Check the RDB version before forwarding any of the snapshot:
     // Redis discards its data before it finds out that it cannot load the new data, and then retries at once.
     let version = rdb_version(&first);
-    if let Some((receiver, version)) = receiver
-        .as_ref()
-        .zip(version)
-        .filter(|(own, version)| !own.can_load_rdb(*version))
+    if let Some((receiver, version)) =
+        receiver.as_ref().zip(version).filter(|(own, version)| !own.can_load_rdb(*version))
     {
         keeper.note_unloadable(address, source);
         return Err(format!(
@@ -133,11 +128,7 @@ async fn choose(
     replica: Address,
     receiver: Option<&ServerRelease>,
 ) -> Result<(Address, Link), String> {
-    let connected = kept
-        .source()
-        .connected
-        .ok_or("no instance is sending its replication stream")?
-        .0;
+    let connected = kept.source().connected.ok_or("no instance is sending its replication stream")?.0;
     let group = kept.desired.borrow().clone();
     let others = group.sources.iter().copied().filter(|other| *other != connected);
     let target = |source| InstanceTarget::new(source, &group.login).with_tls(&keeper.config.tls);

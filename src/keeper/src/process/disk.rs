@@ -124,9 +124,7 @@ fn expire(groups: &[Arc<HostedGroup>], dir: &Path, retention: Retention, now: Ti
         }
     }
     // Return a rotation error only after the removals: a full disk may refuse a new segment, and needs them most.
-    let rotated = groups
-        .iter()
-        .try_for_each(|kept| kept.rotate_if_idle(retention.limit, now));
+    let rotated = groups.iter().try_for_each(|kept| kept.rotate_if_idle(retention.limit, now));
     loop {
         let all: Vec<_> = groups.iter().map(|kept| (kept, kept.on_disk())).collect();
         let present: u64 = all.iter().map(|(_, (bytes, _))| bytes).sum();
@@ -181,10 +179,7 @@ mod tests {
 
     /// Expires what is older than a day, and returns the hours whose data is still in any file.
     fn remaining(groups: &[Arc<HostedGroup>], dir: &Path, hour: u64) -> Vec<u64> {
-        let retention = Retention {
-            limit: Timestamp(at(hour).0 - 24 * HOUR_MS),
-            bytes_max: u64::MAX,
-        };
+        let retention = Retention { limit: Timestamp(at(hour).0 - 24 * HOUR_MS), bytes_max: u64::MAX };
         expire(groups, dir, retention, at(hour)).unwrap();
         let paths = |folder: &Path| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         let files = paths(dir).flat_map(|folder| paths(&folder));

@@ -209,11 +209,7 @@ impl Keeper {
             disk_bytes: all.iter().map(|kept| kept.disk_bytes()).sum(),
             lost,
             joined: self.joined_reports(),
-            time: wanted
-                .groups
-                .values()
-                .any(|group| group.is_joined)
-                .then(|| self.clock.wall()),
+            time: wanted.groups.values().any(|group| group.is_joined).then(|| self.clock.wall()),
             check: self.check_report(),
         })
     }

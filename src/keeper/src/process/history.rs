@@ -62,11 +62,7 @@ pub(super) struct PendingFlush {
 impl HistoryBuffer {
     /// Creates a history that is entirely on disk.
     pub(super) fn from_disk(extent: StreamExtent) -> Self {
-        Self {
-            unsaved: extent.next,
-            extent,
-            ..Self::default()
-        }
+        Self { unsaved: extent.next, extent, ..Self::default() }
     }
 
     pub(super) fn extent(&self) -> &StreamExtent {
@@ -75,10 +71,7 @@ impl HistoryBuffer {
 
     /// Discards the history and starts a new one with replication ID `id` at offset `next`.
     pub(super) fn begin(&mut self, id: &str, next: u64) {
-        *self = Self {
-            generation: self.generation + 1,
-            ..Self::from_disk(StreamExtent::begin(id, next))
-        };
+        *self = Self { generation: self.generation + 1, ..Self::from_disk(StreamExtent::begin(id, next)) };
     }
 
     /// Forces all readers to reconnect and resync.
@@ -267,11 +260,7 @@ mod tests {
         assert!(history.generation > generation);
         assert_eq!(text(&history, 101), "01234x");
         assert_eq!(history.extent.offer("a", 106), PsyncOffer::Continue);
-        assert_eq!(
-            history.extent.offer("a", 107),
-            PsyncOffer::Unavailable,
-            "it has a byte that the new primary lacks"
-        );
+        assert_eq!(history.extent.offer("a", 107), PsyncOffer::Unavailable, "it has a byte that the new primary lacks");
         assert_eq!(history.extent.offer("b", 107), PsyncOffer::Continue);
         assert_eq!(history.extent.offer("b", 108), PsyncOffer::Ahead);
         assert_eq!(history.extent.offer("b", 100), PsyncOffer::Unavailable);

@@ -297,10 +297,7 @@ pub(super) struct DownstreamAcks {
 impl DownstreamAcks {
     /// Begins the session of a replica that starts receiving the stream.
     pub(super) fn new_session(&self) -> AckSession<'_> {
-        AckSession {
-            acks: self,
-            id: self.sessions.fetch_add(1, Ordering::Relaxed),
-        }
+        AckSession { acks: self, id: self.sessions.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Returns the highest offset that any replica has acknowledged in this generation; 0 if none.
@@ -380,9 +377,7 @@ mod tests {
         let generation = kept.history().generation;
         let mut next = 1;
         while next < end {
-            let Some(parts) = kept.read(generation, next).await else {
-                panic!("nothing from {next} on")
-            };
+            let Some(parts) = kept.read(generation, next).await else { panic!("nothing from {next} on") };
             for part in parts {
                 assert!(part.iter().all(|byte| *byte == b'x'), "from {next} on");
                 next += part.len() as u64;

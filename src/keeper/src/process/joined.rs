@@ -104,17 +104,9 @@ pub(super) struct RelayRegistry {
 /// until the task is dropped.
 pub(super) async fn run_group_tasks(keeper: Arc<Keeper>, kept: Arc<HostedGroup>) {
     let mut wanted = kept.desired.subscribe();
-    if wanted
-        .wait_for(|group| group.is_joined || group.checked_until.is_some())
-        .await
-        .is_ok()
-    {
+    if wanted.wait_for(|group| group.is_joined || group.checked_until.is_some()).await.is_ok() {
         // Box the future: most groups are never joined, and each group's task would otherwise reserve its memory.
-        Box::pin(futures_util::future::join(
-            notes::publish_notes(&keeper, &kept),
-            check::check(&keeper, &kept),
-        ))
-        .await;
+        Box::pin(futures_util::future::join(notes::publish_notes(&keeper, &kept), check::check(&keeper, &kept))).await;
     }
 }
 
@@ -122,12 +114,10 @@ pub(super) async fn run_group_tasks(keeper: Arc<Keeper>, kept: Arc<HostedGroup>)
 pub(super) async fn reconcile_relays(keeper: Arc<Keeper>) {
     let (mut wanted, folder) = (keeper.desired.subscribe(), keeper.config.dir.clone());
     let listed = tokio::task::spawn_blocking(move || outdated::list(&folder)).await;
-    let mut saved = listed
-        .unwrap_or_else(|error| Err(error.into()))
-        .unwrap_or_else(|error| {
-            warn!(target: "cfgserver::keeper", %error, "cannot list the saved writes of joined pools");
-            SavedFiles::new()
-        });
+    let mut saved = listed.unwrap_or_else(|error| Err(error.into())).unwrap_or_else(|error| {
+        warn!(target: "cfgserver::keeper", %error, "cannot list the saved writes of joined pools");
+        SavedFiles::new()
+    });
     while let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) {
         apply(&keeper, &now, &mut saved).await;
         if wanted.changed().await.is_err() {
@@ -142,10 +132,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
     let ended: BTreeMap<_, _> = {
         let mut given = lock(&work.given);
         let is_wanted = |(name, known): &(GroupName, AssignedRelay)| {
-            wanted
-                .pairs
-                .get(name)
-                .is_some_and(|pair| pair.joined == known.pair.borrow().joined)
+            wanted.pairs.get(name).is_some_and(|pair| pair.joined == known.pair.borrow().joined)
         };
         let (kept, ended) = std::mem::take(&mut *given).into_iter().partition(is_wanted);
         *given = kept;
@@ -155,10 +142,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
         info!(target: "cfgserver::keeper", %group, "relay is no longer assigned to this keeper");
         given.tasks.shut_down(STOP_TIMEOUT).await;
         let joined = given.pair.borrow().joined.clone();
-        lock(&work.earlier)
-            .entry(joined)
-            .or_default()
-            .inherit(&lock(&given.account), keeper.clock.wall());
+        lock(&work.earlier).entry(joined).or_default().inherit(&lock(&given.account), keeper.clock.wall());
     }
     if !wanted.groups.values().any(|group| group.is_joined) {
         lock(&work.earlier).clear();
@@ -183,10 +167,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeeperAssignment, saved: &mut Save
         }
         let pair = watch::Sender::new(pair.clone());
         let checkpoint = lock(&work.checkpoints).entry(name.clone()).or_default().clone();
-        tasks.spawn_until_stopped(
-            "relay",
-            keep_running(keeper.clone(), pair.subscribe(), account.clone(), checkpoint),
-        );
+        tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone(), checkpoint));
         given.insert(name.clone(), AssignedRelay { pair, account, tasks });
     }
 }

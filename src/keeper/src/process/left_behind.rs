@@ -131,16 +131,9 @@ pub(super) fn read(
     now: Timestamp,
 ) -> io::Result<Option<Vec<u8>>> {
     const BYTES_AT_ONCE: usize = 1 << 20;
-    for archive in list(dir)?
-        .iter()
-        .rev()
-        .filter(|archive| archive.folder == folder_of(group))
-    {
+    for archive in list(dir)?.iter().rev().filter(|archive| archive.folder == folder_of(group)) {
         let (mut log, extent) = SegmentLog::open(&archive.path, now)?;
-        let Some(range) = extent
-            .and_then(|has| has.range_of(id))
-            .filter(|range| range.contains(&offset))
-        else {
+        let Some(range) = extent.and_then(|has| has.range_of(id)).filter(|range| range.contains(&offset)) else {
             continue;
         };
         let mut bytes = Vec::new();
@@ -289,11 +282,7 @@ fn save_from(
     }
     // Backdate the file: every restart of the keeper rewrites it, which must not postpone its expiry.
     log::set_modified_at(&fs::File::open(&file)?, place.at);
-    Ok(Some(KeeperLossReport {
-        switch: left.switch,
-        count,
-        file: file.display().to_string(),
-    }))
+    Ok(Some(KeeperLossReport { switch: left.switch, count, file: file.display().to_string() }))
 }
 
 /// Writes the commands from the offset `first` on to a file.
@@ -311,12 +300,7 @@ fn write(
     }
     let answers = ask(lives.unresolved_keys());
     let mut tally = WriteTally::new(lives.second_pass(answers));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     for command in commands(log, extent, first, database) {
         if let Some(part) = tally.add(&command) {
             file.write_all(&part)?;
@@ -324,10 +308,7 @@ fn write(
     }
     let (count, last) = tally.finish();
     file.write_all(&last)?;
-    Ok(LossCount {
-        at_least: true,
-        ..count
-    })
+    Ok(LossCount { at_least: true, ..count })
 }
 
 /// Iterates over the commands from offset `first` on. Stops at unreadable data; all commands before
@@ -427,25 +408,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let name = GroupName::new("orders").unwrap();
         let folder = dir.path().join("orders");
-        let (shared, lost) = (
-            stream(&["SELECT 3", "SET a 1"]),
-            stream(&["SET a 2", "PING", "SET b 2", "DEL a"]),
-        );
+        let (shared, lost) = (stream(&["SELECT 3", "SET a 1"]), stream(&["SET a 2", "PING", "SET b 2", "DEL a"]));
         let first = 101 + shared.len() as u64;
         // The last command was received only in part.
         let lost = lost.slice(..lost.len() - 2);
         let (mut log, _) = SegmentLog::open(&folder, NOW).unwrap();
-        log.write(&ReplicationIds::new("a"), (101, 101), &[shared, lost], NOW)
-            .unwrap();
+        log.write(&ReplicationIds::new("a"), (101, 101), &[shared, lost], NOW).unwrap();
         fs::create_dir(dir.path().join("lost+found")).unwrap();
         archive_unassigned(dir.path(), &BTreeSet::new(), NOW).unwrap();
         assert!(dir.path().join("lost+found").is_dir() && !folder.exists());
         let left = |replid: &str, first| DivergedPrimary {
             switch: 7,
-            fork: Fork {
-                replid: replid.into(),
-                first,
-            },
+            fork: Fork { replid: replid.into(), first },
             successor: None,
         };
         let save = |left: DivergedPrimary| {

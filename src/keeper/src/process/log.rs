@@ -114,13 +114,7 @@ impl SegmentLog {
             Err(error) if error.kind() == io::ErrorKind::NotFound => ReplicationIds::default(),
             Err(error) => return Err(error),
         };
-        let mut log = Self {
-            folder: folder.to_owned(),
-            files: VecDeque::new(),
-            ids,
-            next: 0,
-            read_to: None,
-        };
+        let mut log = Self { folder: folder.to_owned(), files: VecDeque::new(), ids, next: 0, read_to: None };
         for first in list_segments(folder)? {
             let metadata = fs::metadata(log.path(first))?;
             log.files.push_back(Segment {
@@ -222,12 +216,7 @@ impl SegmentLog {
 
     fn begin_segment(&mut self, now: Timestamp) -> io::Result<()> {
         set_modified_at(&self.open_to_append(self.next)?, now);
-        self.files.push_back(Segment {
-            first: self.next,
-            bytes: 0,
-            written_at: now,
-            marks: Vec::new(),
-        });
+        self.files.push_back(Segment { first: self.next, bytes: 0, written_at: now, marks: Vec::new() });
         Ok(())
     }
 
@@ -264,11 +253,7 @@ impl SegmentLog {
         }
         set_modified_at(&file, written_at);
         known.written_at = written_at;
-        if known
-            .marks
-            .last()
-            .is_none_or(|(_, at)| known.bytes - at >= MARK_EVERY_BYTES)
-        {
+        if known.marks.last().is_none_or(|(_, at)| known.bytes - at >= MARK_EVERY_BYTES) {
             known.marks.push((offset, known.bytes));
         }
         known.bytes += (HEADER_BYTES + block.len()) as u64;
@@ -318,11 +303,8 @@ impl SegmentLog {
         let (at, position) = near.checked_sub(1).map_or((known.first, 0), |near| known.marks[near]);
         let is_nearer =
             |read_to: &BlockPosition| read_to.file == known.first && (at..=offset).contains(&read_to.offset);
-        let mut place = self.read_to.filter(is_nearer).unwrap_or(BlockPosition {
-            file: known.first,
-            offset: at,
-            position,
-        });
+        let mut place =
+            self.read_to.filter(is_nearer).unwrap_or(BlockPosition { file: known.first, offset: at, position });
         let mut file = File::open(self.path(place.file))?;
         file.seek(SeekFrom::Start(place.position))?;
         while place.position < known.bytes {

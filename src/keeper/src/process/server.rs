@@ -212,10 +212,7 @@ pub(super) struct StreamStart {
 fn pause_of(kept: &HostedGroup, from: u64) -> Duration {
     let lacks = kept.history().extent().next.saturating_sub(from);
     let group = kept.desired.borrow();
-    let elsewhere = group
-        .instances
-        .iter()
-        .filter(|address| !group.sources.contains(address));
+    let elsewhere = group.instances.iter().filter(|address| !group.sources.contains(address));
     match elsewhere.count() > 1 && lacks > AWAY_BYTES {
         true => RECONNECT_GRACE,
         false => Duration::ZERO,
@@ -360,20 +357,12 @@ async fn serve_relay(
         };
         return refuse(&mut stream, &why).await;
     }
-    stream
-        .write_all(format!("+CONTINUE {}\r\n", offered.id).as_bytes())
-        .await?;
+    stream.write_all(format!("+CONTINUE {}\r\n", offered.id).as_bytes()).await?;
     stream.flush().await?;
     pass_on(
         &kept,
         stream,
-        StreamStart {
-            generation: offered.generation,
-            from,
-            earlier,
-            awaits_rdb_ack: false,
-            delay: Duration::ZERO,
-        },
+        StreamStart { generation: offered.generation, from, earlier, awaits_rdb_ack: false, delay: Duration::ZERO },
     )
     .await
 }

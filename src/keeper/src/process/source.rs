@@ -116,28 +116,17 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
             // because the nodes would move the replicas away from a keeper that receives nothing.
             failures = 0;
             if group.sources.is_empty() {
-                kept.set_source(UpstreamStatus {
-                    idle_since: Some(clock.now()),
-                    ..UpstreamStatus::default()
-                });
+                kept.set_source(UpstreamStatus { idle_since: Some(clock.now()), ..UpstreamStatus::default() });
             }
         }
         if failures == ROUNDS_BEFORE_NEW_HISTORY {
-            let fault = if faults.is_empty() {
-                "no instance is known".to_owned()
-            } else {
-                faults.join("; ")
-            };
+            let fault = if faults.is_empty() { "no instance is known".to_owned() } else { faults.join("; ") };
             warn!(target: "cfgserver::keeper", group = %kept.name, fault, "no instance is sending its replication stream");
         }
         failures = failures.saturating_add(1);
         let pause = RETRY * failures.min(25);
         // A promoted primary may have no backlog, and its writes are in no stream until this keeper makes it create one.
-        _ = tokio::time::timeout(
-            pause.min(RETRY_MAX),
-            wanted.wait_for(|now| now.process != group.process),
-        )
-        .await;
+        _ = tokio::time::timeout(pause.min(RETRY_MAX), wanted.wait_for(|now| now.process != group.process)).await;
     }
 }
 
@@ -161,10 +150,7 @@ async fn receive(
     clock: Clock,
 ) -> Result<Infallible, UpstreamError> {
     let (mut link, is_primary) = connect(kept, target, failures, clock).await?;
-    kept.set_source(UpstreamStatus {
-        connected: Some((target.address, clock.now())),
-        ..UpstreamStatus::default()
-    });
+    kept.set_source(UpstreamStatus { connected: Some((target.address, clock.now())), ..UpstreamStatus::default() });
     info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "receiving the replication stream");
     tokio::select! {
         why = pass(kept, &mut link, target, is_primary) => why,
@@ -185,11 +171,7 @@ async fn connect(
     let has = kept.history().extent().clone();
     let has_left = backlog.has_left(&has, kept.desired.borrow().process.as_ref());
     let may_begin = failures >= ROUNDS_BEFORE_NEW_HISTORY || has_left && failures >= ROUNDS_BEFORE_RECORDED_HISTORY;
-    let PsyncRequest {
-        replid: by,
-        from,
-        starts_new_history: begins_anew,
-    } = backlog.request(&has, may_begin)?;
+    let PsyncRequest { replid: by, from, starts_new_history: begins_anew } = backlog.request(&has, may_begin)?;
     let begun = tokio::time::timeout(REPLY_TIMEOUT, StreamLink::begin(link, &by, from)).await;
     let link = match begun {
         Ok(Ok(link)) => link,
@@ -249,9 +231,7 @@ pub(super) async fn query_backlog(target: &InstanceTarget) -> Result<(Link, Back
         return Err(UpstreamError::NoBacklog);
     }
     let backlog = Backlog::read(&info, first)?;
-    let size = text
-        .lines()
-        .find_map(|line| line.strip_prefix("repl_backlog_size:")?.trim().parse().ok());
+    let size = text.lines().find_map(|line| line.strip_prefix("repl_backlog_size:")?.trim().parse().ok());
     Ok((link, backlog.with_size(size.unwrap_or(0))))
 }
 

@@ -29,9 +29,7 @@ pub(super) async fn ask(
 ) -> Result<(Vec<Reply>, AccessConfig), QueryError> {
     let stranger = login.clone().as_user("", "");
     let own = requests.len();
-    let trials = AccessConfig::TRIALS
-        .into_iter()
-        .filter(|_| tries == PermissionTrials::Yes);
+    let trials = AccessConfig::TRIALS.into_iter().filter(|_| tries == PermissionTrials::Yes);
     let questions = AccessConfig::QUERIES.into_iter().chain(trials);
     requests.extend(questions.map(|words| words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect()));
     let as_stranger = context.links().ask(stranger, vec![request(["PING"])], QUERY_TIMEOUT);
@@ -53,10 +51,7 @@ pub(super) async fn try_replica_login(
         return;
     };
     let replica = login.as_user(user, password);
-    let tried = context
-        .links()
-        .ask(replica, vec![request(["PING"])], QUERY_TIMEOUT)
-        .await;
+    let tried = context.links().ask(replica, vec![request(["PING"])], QUERY_TIMEOUT).await;
     access.refuses_replicas = tried.err().map(|error| error.to_string());
 }
 
@@ -78,10 +73,7 @@ pub(super) async fn refusal(context: &dyn LeaderContext, group: JoinTarget<'_>, 
 
 /// Whether the primary answers, but does not show its ACL users to the nodes.
 pub(super) async fn hides_users(context: &dyn LeaderContext, login: InstanceConnectInfo) -> bool {
-    let replies = context
-        .links()
-        .ask(login, vec![request(["ACL", "LIST"])], QUERY_TIMEOUT)
-        .await;
+    let replies = context.links().ask(login, vec![request(["ACL", "LIST"])], QUERY_TIMEOUT).await;
     matches!(replies.as_deref(), Ok([reply]) if is_permission_error(reply))
 }
 
@@ -105,14 +97,6 @@ async fn try_admission(
 }
 
 async fn of(context: &dyn LeaderContext, group: JoinTarget<'_>, address: Address) -> Result<AccessConfig, String> {
-    let asked = ask(
-        context,
-        InstanceConnectInfo::new(address, group.config),
-        Vec::new(),
-        PermissionTrials::No,
-    )
-    .await;
-    asked
-        .map(|(_, access)| access)
-        .map_err(|error| format!("{address}: {error}"))
+    let asked = ask(context, InstanceConnectInfo::new(address, group.config), Vec::new(), PermissionTrials::No).await;
+    asked.map(|(_, access)| access).map_err(|error| format!("{address}: {error}"))
 }

@@ -22,10 +22,7 @@ pub(super) async fn balance(
     loop {
         let (term, state) = checked.next_check()?;
         let fresh = fresh_snapshots(context, &state, state.redis_clusters().collect()).await;
-        let seen = LeaderObservations {
-            fresh,
-            ..LeaderObservations::new(context, term, &state)
-        };
+        let seen = LeaderObservations { fresh, ..LeaderObservations::new(context, term, &state) };
         let times = state.times(context.times());
         let (plan, change) = check_balance(&state, request, &seen, times, seen.now);
         if request.check || plan.moves.is_empty() {

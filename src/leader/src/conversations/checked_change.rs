@@ -31,12 +31,7 @@ pub(super) struct AppliedChange {
 
 impl<'a> CheckedChange<'a> {
     pub(super) fn new(context: &'a dyn LeaderContext, by: RequestedBy, subject: &'static str) -> Self {
-        Self {
-            context,
-            by,
-            subject,
-            tries_left: TRIES,
-        }
+        Self { context, by, subject, tries_left: TRIES }
     }
 
     /// Starts the next attempt and returns the current term and state. Fails if no attempts are
@@ -52,10 +47,7 @@ impl<'a> CheckedChange<'a> {
     /// then, so that the check must be repeated.
     pub(super) async fn propose(&self, command: Command) -> Result<Option<AppliedChange>, WriteError> {
         match self.context.propose(command, self.by.clone()).await? {
-            WriteReply::Outcome {
-                outcome: CommandOutcome::Rejected(rejection),
-                ..
-            } => match rejection {
+            WriteReply::Outcome { outcome: CommandOutcome::Rejected(rejection), .. } => match rejection {
                 Rejection::Moved | Rejection::NoSuchGroup | Rejection::AddressTaken(_) => Ok(None),
                 rejection => Err(WriteError::Refused(rejection.to_string())),
             },

@@ -30,11 +30,7 @@ pub(super) async fn record_rewrite(
         Err(_) => return,
     };
     if group.failed_rewrites.get(process) != error.as_ref() {
-        let command = Command::Rewritten {
-            group: id,
-            process: process.clone(),
-            error,
-        };
+        let command = Command::Rewritten { group: id, process: process.clone(), error };
         commit(context, command).await;
     }
 }

@@ -102,14 +102,7 @@ pub struct LeaderObservations<'a> {
 impl<'a> LeaderObservations<'a> {
     pub fn new(context: &'a dyn LeaderContext, term: Term, state: &'a State) -> Self {
         let now = context.now();
-        Self {
-            context,
-            term,
-            state,
-            now,
-            fresh: BTreeMap::new(),
-            named_nodes: context.named_nodes(),
-        }
+        Self { context, term, state, now, fresh: BTreeMap::new(), named_nodes: context.named_nodes() }
     }
 
     fn registry<T>(&self, with: impl FnOnce(&mut ProxyRegistry) -> T) -> T {
@@ -198,9 +191,8 @@ impl FleetObservations for LeaderObservations<'_> {
         // A proxy in host-name mode needs a restart only if the new primary has another port.
         let has_other_ports = |id: &&GroupId| {
             let group = self.state.group(**id);
-            let mut members = group
-                .iter()
-                .flat_map(|group| group.members.keys().map(|address| (address.port, group.primary.port)));
+            let mut members =
+                group.iter().flat_map(|group| group.members.keys().map(|address| (address.port, group.primary.port)));
             members.any(|(port, primarys)| port != primarys)
         };
         let other_ports: BTreeSet<GroupId> = groups.iter().filter(has_other_ports).copied().collect();

@@ -34,18 +34,10 @@ pub(super) async fn drain(
         let settings = settings_around(context, &state, request).await;
         let named_nodes = resolve_nodes(context, &state).await;
         let fresh = fresh_snapshots(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
-        let seen = LeaderObservations {
-            fresh,
-            named_nodes,
-            ..LeaderObservations::new(context, term, &state)
-        };
+        let seen = LeaderObservations { fresh, named_nodes, ..LeaderObservations::new(context, term, &state) };
         let times = state.times(context.times());
         let (plan, new) = check_drain(&state, request, &seen, &settings, times, seen.now);
-        let lacks_copy = || {
-            plan.refused
-                .iter()
-                .any(|known| known.kind == DrainBlockerKind::NoReplica)
-        };
+        let lacks_copy = || plan.refused.iter().any(|known| known.kind == DrainBlockerKind::NoReplica);
         if !has_asked && lacks_copy() {
             // Refresh INFO once: the last one may predate the end of a resync, and the drain would be refused
             // although the replica is in sync.
@@ -59,10 +51,7 @@ pub(super) async fn drain(
             return WriteReply::document(&plan);
         }
         if !plan.refused.is_empty() {
-            return Err(WriteError::RefusedWithCode(format!(
-                "CANNOTDRAIN {}",
-                plan.refusal_line()
-            )));
+            return Err(WriteError::RefusedWithCode(format!("CANNOTDRAIN {}", plan.refusal_line())));
         }
         let change = PlannedWorkChange::Drain(Box::new(new));
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::Planned { change }).await? {
@@ -75,13 +64,9 @@ pub(super) async fn drain(
 
 /// Resolves the nodes that are registered by host name.
 pub async fn resolve_nodes(context: &dyn LeaderContext, state: &State) -> BTreeMap<NodeId, Vec<IpAddr>> {
-    let named = state
-        .nodes()
-        .iter()
-        .filter(|(_, node)| node.host().parse::<IpAddr>().is_err());
-    let names: Vec<(NodeId, HostName)> = named
-        .filter_map(|(id, node)| Some((*id, HostName::new(node.host()).ok()?)))
-        .collect();
+    let named = state.nodes().iter().filter(|(_, node)| node.host().parse::<IpAddr>().is_err());
+    let names: Vec<(NodeId, HostName)> =
+        named.filter_map(|(id, node)| Some((*id, HostName::new(node.host()).ok()?))).collect();
     let resolved = names.into_iter().map(|(id, host)| async move {
         // A node whose name does not resolve counts as being on none of the drained hosts.
         (id, context.resolve(&host, QUERY_TIMEOUT).await.unwrap_or_default())
@@ -101,12 +86,7 @@ async fn settings_around(
     let mut instances: Vec<InstanceConnectInfo> = groups.flat_map(|group| logins(group)).collect();
     for cluster in state.redis_clusters_on_any(&wanted.hosts) {
         let config = state.config_of(&cluster.config);
-        instances.extend(
-            cluster
-                .nodes
-                .values()
-                .map(|node| InstanceConnectInfo::new(node.address, &config)),
-        );
+        instances.extend(cluster.nodes.values().map(|node| InstanceConnectInfo::new(node.address, &config)));
     }
     read_settings(context, instances).await
 }
@@ -114,9 +94,7 @@ async fn settings_around(
 /// Returns the address and credentials of each member of a group.
 pub(super) fn logins(group: &Group) -> Vec<InstanceConnectInfo> {
     let members = group.members.keys();
-    members
-        .map(|address| InstanceConnectInfo::new(*address, &group.config))
-        .collect()
+    members.map(|address| InstanceConnectInfo::new(*address, &group.config)).collect()
 }
 
 /// Reads the settings that determine the impact of losing a replica. Omits instances that do not
@@ -126,9 +104,7 @@ pub(super) async fn read_settings(
     instances: Vec<InstanceConnectInfo>,
 ) -> BTreeMap<Address, InstanceSettings> {
     let asked = instances.into_iter().map(|login| async move {
-        let mut requests = InstanceSettings::NAMES
-            .map(|name| request(["CONFIG", "GET", name]))
-            .to_vec();
+        let mut requests = InstanceSettings::NAMES.map(|name| request(["CONFIG", "GET", name])).to_vec();
         requests.push(request(["INFO", "replication"]));
         requests.push(request(["ACL", "LIST"]));
         let address = login.address;

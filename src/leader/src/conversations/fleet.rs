@@ -136,9 +136,7 @@ fn make_plan(
         };
         InstancePlanInfo {
             settings: replies.settings.get(&address).cloned().or_else(known),
-            memory: memory
-                .filter(|memory| memory.used > 0)
-                .map(|memory| (memory.used, memory.limit)),
+            memory: memory.filter(|memory| memory.used > 0).map(|memory| (memory.used, memory.limit)),
             info: sighting.raw_info,
             foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
@@ -147,24 +145,14 @@ fn make_plan(
     };
     let proxies =
         |which: &dyn Fn(&ProxyRegistry) -> Vec<String>| which(context.registry().for_term(term, context.now()));
-    let keepers = Vec::from_iter(
-        context
-            .keepers()
-            .live_keepers(context.now())
-            .map(|keeper| keeper.address),
-    );
+    let keepers = Vec::from_iter(context.keepers().live_keepers(context.now()).map(|keeper| keeper.address));
     let around = FleetPlanInput {
         new_instances: &replies.info,
         keys: &keys,
         joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
         samples: &replies.samples,
-        agentless_proxies: &|pool| {
-            context
-                .registry()
-                .for_term(term, context.now())
-                .without_agent(pool, context.now())
-        },
+        agentless_proxies: &|pool| context.registry().for_term(term, context.now()).without_agent(pool, context.now()),
         forks: &|pool| context.registry().for_term(term, context.now()).forks(pool),
         ejecting_proxies: &|pool| proxies(&|registry| registry.ejecting(pool)),
         proxies_with_newer_ring: &|pool, file| proxies(&|registry| registry.ahead_of_backup(state, pool, file)),
@@ -186,10 +174,8 @@ async fn sample_keys(
     state: &State,
     request: &FleetRequest,
 ) -> BTreeMap<GroupName, Result<GroupSample, String>> {
-    let parted: BTreeSet<GroupName> = fleet::desired_splits(state, request)
-        .into_values()
-        .map(|split| split.from)
-        .collect();
+    let parted: BTreeSet<GroupName> =
+        fleet::desired_splits(state, request).into_values().map(|split| split.from).collect();
     let asked = parted.into_iter().map(|name| async move {
         let keys = match state.group_named(name.as_str()) {
             Some(group) => key_scan::sample(context, group, fleet::SAMPLED_KEYS).await,
@@ -216,10 +202,8 @@ async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, req
     };
     let due = due_for_settings(context, state, &|_| asked.clone(), age_max);
     // Refresh INFO while the settings are read, so that the plan is based on it too.
-    let groups: BTreeSet<GroupId> = due
-        .iter()
-        .filter_map(|(login, _)| Some(state.group_at(login.address)?.id))
-        .collect();
+    let groups: BTreeSet<GroupId> =
+        due.iter().filter_map(|(login, _)| Some(state.group_at(login.address)?.id)).collect();
     groups.into_iter().for_each(|group| context.request_info(group));
     refresh_settings(context, due, MAX_CONCURRENT_QUERIES).await;
 }
@@ -236,21 +220,13 @@ async fn ask_cluster_nodes(
         let address = login.address;
         let settings = read_settings(context, login.clone(), &wanted).await;
         context.redis_settings().put(address, settings.clone(), context.now());
-        let info = context
-            .links()
-            .ask(login, vec![resp::request(["INFO"])], QUERY_TIMEOUT)
-            .await;
+        let info = context.links().ask(login, vec![resp::request(["INFO"])], QUERY_TIMEOUT).await;
         let info = info.unwrap_or_default().pop();
-        let memory = read_info(info.as_ref())
-            .ok()
-            .map(|info| (info.memory.used, info.memory.limit));
+        let memory = read_info(info.as_ref()).ok().map(|info| (info.memory.used, info.memory.limit));
         let found = InstancePlanInfo {
             settings: Some(settings),
             memory,
-            info: info
-                .as_ref()
-                .and_then(Reply::as_text)
-                .map(|text| CachedInfo::new(text.as_bytes())),
+            info: info.as_ref().and_then(Reply::as_text).map(|text| CachedInfo::new(text.as_bytes())),
             ..InstancePlanInfo::default()
         };
         (address, found)
@@ -285,10 +261,7 @@ async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &Fl
     let free = free.filter(|login| state.group_at(login.address).is_none());
     let asked = free.map(|login| async move {
         let address = login.address;
-        (
-            address,
-            instance_changes::inspect_joining_instance(context, login, None).await,
-        )
+        (address, instance_changes::inspect_joining_instance(context, login, None).await)
     });
     all(asked).await
 }
@@ -302,16 +275,14 @@ async fn ask_new_instances(
 ) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
     // Do not query members of other groups: the plan refuses them anyway.
     let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
-    let asked = new_instances(state, request, is_free)
-        .into_iter()
-        .map(|login| async move {
-            let address = login.address;
-            let info = match context.links().open(login, term, QUERY_TIMEOUT).await {
-                Ok(connection) => Ok(connection.last_info().clone()),
-                Err(error) => Err(error.into()),
-            };
-            (address, info)
-        });
+    let asked = new_instances(state, request, is_free).into_iter().map(|login| async move {
+        let address = login.address;
+        let info = match context.links().open(login, term, QUERY_TIMEOUT).await {
+            Ok(connection) => Ok(connection.last_info().clone()),
+            Err(error) => Err(error.into()),
+        };
+        (address, info)
+    });
     all(asked).await
 }
 

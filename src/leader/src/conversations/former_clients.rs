@@ -14,12 +14,7 @@ use crate::conversations::{FormerClients, LeaderContext, QUERY_TIMEOUT, all};
 /// proxies are known. Those do not report whether they have switched.
 pub async fn poll_former_clients(context: &dyn LeaderContext) {
     let state = context.state();
-    let has_old_proxies = |term| {
-        context
-            .registry()
-            .for_term(term, context.now())
-            .has_sentinel_aware_proxies()
-    };
+    let has_old_proxies = |term| context.registry().for_term(term, context.now()).has_sentinel_aware_proxies();
     let groups = match context.term() {
         Some(term) if has_old_proxies(term) => state.groups_with_planned_work(),
         _ => BTreeSet::new(),
@@ -33,11 +28,7 @@ pub async fn poll_former_clients(context: &dyn LeaderContext) {
     let asked = former.map(|login| async move {
         let (address, requests) = (login.address, vec![request(["CLIENT", "LIST"])]);
         // A former primary that does not reply counts as having no clients.
-        let replies = context
-            .links()
-            .ask(login, requests, QUERY_TIMEOUT)
-            .await
-            .unwrap_or_default();
+        let replies = context.links().ask(login, requests, QUERY_TIMEOUT).await.unwrap_or_default();
         let hosts = match replies.first() {
             Some(Reply::Bulk(list) | Reply::Verbatim(list)) => client_hosts(list),
             _ => BTreeSet::new(),

@@ -48,14 +48,9 @@ pub async fn fail_over_to_former_primary(
 /// Whether neither the primary of a half nor a replica has its data.
 fn has_no_copy(context: &dyn LeaderContext, state: &State, group: &Group) -> bool {
     let seen = context.seen(group.id);
-    let is_down = seen
-        .get(&group.primary)
-        .is_none_or(|sighting| sighting.verdict.is_down());
+    let is_down = seen.get(&group.primary).is_none_or(|sighting| sighting.verdict.is_down());
     let is_lost = is_down || state.half_data(group) == Some(HalfData::Lost);
-    is_lost
-        && !group
-            .replicas()
-            .any(|(_, member)| member.has_current_data() && member.quarantine.is_none())
+    is_lost && !group.replicas().any(|(_, member)| member.has_current_data() && member.quarantine.is_none())
 }
 
 async fn promote(
@@ -78,10 +73,7 @@ async fn promote(
             format!("proxy {proxy} still sends the keys of both halves to {former}: wait until it follows, or end it")
         }));
         let (Ok(info), []) = (info, faults.as_slice()) else {
-            return Err(WriteError::RefusedWithCode(format!(
-                "NOGOODSLAVE {}",
-                faults.join("; ")
-            )));
+            return Err(WriteError::RefusedWithCode(format!("NOGOODSLAVE {}", faults.join("; "))));
         };
         let parted = group.switches.last().map_or(state.header().now, |switch| switch.at);
         let member = Member {
@@ -94,10 +86,7 @@ async fn promote(
         };
         let change = PlannedWorkChange::Members {
             group: group.id,
-            change: MembersChange::TakeBack {
-                address: former,
-                member: Box::new(member),
-            },
+            change: MembersChange::TakeBack { address: former, member: Box::new(member) },
         };
         if let Some(AppliedChange { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
             info!(target: "cfgserver::control", group = %name, address = %former, "old primary added back to the group");
@@ -114,19 +103,12 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceConnectIn
     if !served || !info.is_detached() {
         return;
     }
-    let fence = Fence {
-        context,
-        process: &info.run_id,
-        is_desired: &|_, _| true,
-        timeout: Fence::ORDER_TIMEOUT,
-    };
+    let fence = Fence { context, process: &info.run_id, is_desired: &|_, _| true, timeout: Fence::ORDER_TIMEOUT };
     let address = login.address;
     let file = ConfigFile::of(&login);
     let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
     let done = match open_beside(context, (login, term), Fence::ORDER_TIMEOUT).await {
-        Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set, file)
-            .await
-            .map(|_| ()),
+        Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set, file).await.map(|_| ()),
         Err(error) => Err(error),
     };
     if let Err(error) = done {

@@ -66,10 +66,7 @@ async fn instance_at(
     let asked = vec![request(["INFO"]), request(["CONFIG", "GET", "dir"])];
     let replies = context.links().ask(login, asked, visits::VISIT_TIMEOUT).await.ok()?;
     let info = visits::read_info(replies.first()).ok()?;
-    Some((
-        (address, info),
-        replies.get(1).map(DataDir::from_reply).unwrap_or_default(),
-    ))
+    Some(((address, info), replies.get(1).map(DataDir::from_reply).unwrap_or_default()))
 }
 
 /// Returns the address of an instance that an operator names: the one recorded in its group, or
@@ -84,9 +81,7 @@ pub(super) async fn locate(
     let known = group.and_then(|group| {
         let joining = || {
             let membership = state.membership(group.id)?;
-            membership
-                .named(host, port)
-                .filter(|at| membership.joining.contains_key(at))
+            membership.named(host, port).filter(|at| membership.joining.contains_key(at))
         };
         group.member_named(host, port).or_else(joining)
     });
@@ -103,11 +98,7 @@ pub(super) async fn locate(
 /// unresolved placeholder address.
 pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> FleetRequest {
     let mut request = request.clone();
-    let groups = request
-        .fleet
-        .groups
-        .iter_mut()
-        .filter(|(_, wanted)| !wanted.hosts.is_empty());
+    let groups = request.fleet.groups.iter_mut().filter(|(_, wanted)| !wanted.hosts.is_empty());
     let located = groups.map(|(name, wanted)| async move {
         let group = state.group_named(name.as_str()).map(AsRef::as_ref);
         let mut places = wanted.endpoints();

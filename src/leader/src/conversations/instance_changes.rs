@@ -43,14 +43,7 @@ pub(super) async fn change(
         let new = joining.iter().filter(is_new);
         let asked = ask(context, new.map(|address| (group.clone(), *address)).collect()).await;
         let data = asked.data_of(context, &group);
-        let new = check_members(
-            &state,
-            &group,
-            (&joining, &request.discard()),
-            &leaving,
-            &asked.newcomers,
-            &data,
-        );
+        let new = check_members(&state, &group, (&joining, &request.discard()), &leaving, &asked.newcomers, &data);
         let mut new = new.map_err(|against| {
             let lines: Vec<&str> = against.lines.iter().map(|line| line.trim()).collect();
             let reasons = lines.join("; ").replace(":; ", ": ");
@@ -58,10 +51,7 @@ pub(super) async fn change(
         })?;
         let host = request.host.clone().filter(|_| request.wish != MembershipAction::Leave);
         new.hosts.extend(host.map(|host| (request.address, host)));
-        let change = PlannedWorkChange::Members {
-            group: group.id,
-            change: MembersChange::Want(new),
-        };
+        let change = PlannedWorkChange::Members { group: group.id, change: MembersChange::Want(new) };
         if let Some(AppliedChange { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
             let (group, address) = (&group.name, request.address);
             let change = match request.wish {
@@ -90,14 +80,12 @@ async fn located(
     let (address, host) = (request.address, request.host.clone());
     let place = Endpoint { address, host };
     match request.wish {
-        MembershipAction::Leave if !is_of_group(state, group, address) => Err(WriteError::Refused(format!(
-            "{place} is not an instance of {}",
-            group.name
-        ))),
-        _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
-            "CANNOTJOIN {}",
-            state.why_unresolved(&place)
-        ))),
+        MembershipAction::Leave if !is_of_group(state, group, address) => {
+            Err(WriteError::Refused(format!("{place} is not an instance of {}", group.name)))
+        }
+        _ if address.is_unresolved() => {
+            Err(WriteError::RefusedWithCode(format!("CANNOTJOIN {}", state.why_unresolved(&place))))
+        }
         _ => Ok(request),
     }
 }
@@ -134,15 +122,9 @@ pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, A
     let known = &primaries;
     let asked = joining.into_iter().map(|(group, address)| async move {
         let login = InstanceConnectInfo::new(address, &group.config);
-        (
-            address,
-            inspect_joining_instance(context, login, known.get(&group.id)).await,
-        )
+        (address, inspect_joining_instance(context, login, known.get(&group.id)).await)
     });
-    JoinQueryResults {
-        newcomers: all(asked).await,
-        primaries,
-    }
+    JoinQueryResults { newcomers: all(asked).await, primaries }
 }
 
 /// Reads the INFO, settings and access configuration needed to decide whether an instance can join.
@@ -155,11 +137,7 @@ pub(super) async fn inspect_joining_instance(
     let settings = ["maxmemory", "min-slaves-to-write", "slave-priority", "databases"];
     let settings = settings.map(|name| request(["CONFIG", "GET", name]));
     let requests = std::iter::once(request(["INFO"])).chain(settings).collect();
-    let tries = if primary.is_some() {
-        PermissionTrials::Yes
-    } else {
-        PermissionTrials::No
-    };
+    let tries = if primary.is_some() { PermissionTrials::Yes } else { PermissionTrials::No };
     let (replies, mut access) = access::ask(context, login.clone(), requests, tries).await?;
     if let Some(primary) = primary {
         access::try_replica_login(context, login, primary, &mut access).await;
@@ -172,9 +150,7 @@ pub(super) async fn inspect_joining_instance(
         min_replicas: number(2).unwrap_or_default(),
         priority: number(3),
         // Redis-compatible servers may have no `databases` setting.
-        databases: number(4)
-            .and_then(|number| number.try_into().ok())
-            .filter(|number| *number > 0),
+        databases: number(4).and_then(|number| number.try_into().ok()).filter(|number| *number > 0),
         info,
         access,
     })

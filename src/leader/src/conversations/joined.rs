@@ -43,16 +43,8 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
         return Ok(None);
     };
     if let JoinedAction::Check(ms) = wanted.action {
-        let check = StreamCheck {
-            pools: checked_pools(state, &name)?,
-            until: Timestamp(now.0.saturating_add(ms)),
-        };
-        if state
-            .joins()
-            .check
-            .as_ref()
-            .is_some_and(|other| other.until > now && other.pools != check.pools)
-        {
+        let check = StreamCheck { pools: checked_pools(state, &name)?, until: Timestamp(now.0.saturating_add(ms)) };
+        if state.joins().check.as_ref().is_some_and(|other| other.until > now && other.pools != check.pools) {
             return Err("other pools are being checked: try again in a minute".to_owned());
         }
         return Ok(Some(JoinedChange::Check(Some(check))));
@@ -68,15 +60,11 @@ fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<O
         JoinedAction::Compare => Some(JoinedChange::Compare { name }),
         JoinedAction::Flush => Some(JoinedChange::Flush { name }),
         JoinedAction::Big => Some(JoinedChange::Big { name }),
-        JoinedAction::Fill(pool) if joined.side_of(pool).is_some() => Some(JoinedChange::Fill {
-            name,
-            pool: pool.clone(),
-        }),
+        JoinedAction::Fill(pool) if joined.side_of(pool).is_some() => {
+            Some(JoinedChange::Fill { name, pool: pool.clone() })
+        }
         JoinedAction::Fill(pool) => {
-            return Err(format!(
-                "{name} consists of pools {} and {}, not {pool}",
-                joined.pools[0], joined.pools[1]
-            ));
+            return Err(format!("{name} consists of pools {} and {}, not {pool}", joined.pools[0], joined.pools[1]));
         }
     })
 }
@@ -94,9 +82,7 @@ fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, S
         None => names.filter(|pool| pool.as_str().starts_with(&prefix)).collect(),
     };
     match pools.is_empty() {
-        true => Err(format!(
-            "there is no pool {name}, and no pool name starts with {prefix}"
-        )),
+        true => Err(format!("there is no pool {name}, and no pool name starts with {prefix}")),
         false => Ok(pools),
     }
 }
@@ -120,25 +106,11 @@ pub(super) async fn ask_instances(
     state: &State,
     wanted: &FleetRequest,
 ) -> BTreeMap<Address, Result<JoinedInstance, String>> {
-    let asked = instances_to_be_joined(state, wanted)
-        .into_iter()
-        .map(|login| async move {
-            let address = login.address;
-            let script = vec![
-                Bytes::from_static(b"EVAL"),
-                PERMISSIONS_SCRIPT.into(),
-                Bytes::from_static(b"0"),
-            ];
-            let replies = context
-                .links()
-                .ask(login, vec![request(["INFO"]), script], QUERY_TIMEOUT)
-                .await;
-            (
-                address,
-                replies
-                    .map_err(|error| error.to_string())
-                    .and_then(|replies| JoinedInstance::read(&replies)),
-            )
-        });
+    let asked = instances_to_be_joined(state, wanted).into_iter().map(|login| async move {
+        let address = login.address;
+        let script = vec![Bytes::from_static(b"EVAL"), PERMISSIONS_SCRIPT.into(), Bytes::from_static(b"0")];
+        let replies = context.links().ask(login, vec![request(["INFO"]), script], QUERY_TIMEOUT).await;
+        (address, replies.map_err(|error| error.to_string()).and_then(|replies| JoinedInstance::read(&replies)))
+    });
     all(asked).await
 }

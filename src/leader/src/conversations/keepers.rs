@@ -57,13 +57,9 @@ async fn count(context: &dyn LeaderContext, wanted: &mut MinReplicasCache) {
     let regions = Regions::of(&state).filter(|_| !keepers.is_empty());
     let counting: Vec<(&Arc<Group>, MinReplicasStatus)> = regions.map_or_else(Vec::new, |regions| {
         let with_keepers: BTreeSet<&str> = keepers.iter().map(|keeper| regions.of_ip(*keeper)).collect();
-        let groups = state
-            .groups()
-            .filter(|group| with_keepers.contains(regions.of_ip(group.primary.ip)));
+        let groups = state.groups().filter(|group| with_keepers.contains(regions.of_ip(group.primary.ip)));
         let seen = |group| context.seen(group);
-        groups
-            .filter_map(|group| Some((group, MinReplicasStatus::of(group, regions, seen, now)?)))
-            .collect()
+        groups.filter_map(|group| Some((group, MinReplicasStatus::of(group, regions, seen, now)?))).collect()
     });
     let ids: BTreeSet<GroupId> = counting.iter().map(|(group, _)| group.id).collect();
     wanted.retain(|group, (_, at)| ids.contains(group) && now.since(*at) < WANTED_MS);
@@ -76,10 +72,7 @@ async fn count(context: &dyn LeaderContext, wanted: &mut MinReplicasCache) {
         let id = group.id;
         async move {
             let replies = replies.await.unwrap_or_default();
-            let number = replies
-                .first()
-                .and_then(setting_value)
-                .and_then(|value| value.parse().ok());
+            let number = replies.first().and_then(setting_value).and_then(|value| value.parse().ok());
             (id, (number, now))
         }
     });
@@ -119,10 +112,7 @@ async fn look(context: &dyn LeaderContext) {
         return;
     }
     for (group, keeper) in &keepers {
-        let name = state
-            .group(*group)
-            .map(|group| group.name.to_string())
-            .unwrap_or_default();
+        let name = state.group(*group).map(|group| group.name.to_string()).unwrap_or_default();
         let keeper = keeper.map_or("none".to_owned(), |keeper| keeper.to_string());
         info!(target: "cfgserver::control", group = name, keeper, "keeper for cross-region replication changed");
     }

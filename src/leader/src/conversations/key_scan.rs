@@ -66,12 +66,7 @@ pub async fn clean_up_batch(
             let is_same = present.is_some_and(|present| present.version == pool.version);
             is_same && may_delete(now, |group| context.seen(group), order, process, context.times().wall)
         };
-        let fence = Fence {
-            context,
-            process,
-            is_desired: &is_wanted,
-            timeout: QUERY_TIMEOUT,
-        };
+        let fence = Fence { context, process, is_desired: &is_wanted, timeout: QUERY_TIMEOUT };
         let requests = [request(["SELECT", &place.database.to_string()]), unlink];
         deleted = match fence.send(connection, &requests).await {
             Ok(replies) => match replies.last() {
@@ -83,12 +78,7 @@ pub async fn clean_up_batch(
             Err(error) => return Err(error.to_string()),
         };
     }
-    Ok(CleanupResult {
-        next,
-        scanned: keys.len() as u64,
-        deleted,
-        unsure,
-    })
+    Ok(CleanupResult { next, scanned: keys.len() as u64, deleted, unsure })
 }
 
 /// One batch of keys returned by `SCAN`.
@@ -130,10 +120,7 @@ async fn scan(
     let databases = read_databases(way.ask(vec![request(["INFO", "keyspace"])]).await?.first())?;
     let first = || {
         let cursor = Bytes::from_static(b"0");
-        databases.first().map(|database| ScanPosition {
-            database: *database,
-            cursor,
-        })
+        databases.first().map(|database| ScanPosition { database: *database, cursor })
     };
     let Some(place) = from.cloned().or_else(first) else {
         return Ok(None);
@@ -155,15 +142,9 @@ async fn scan(
     };
     let next = if &cursor[..] == b"0" {
         let later = databases.iter().find(|database| **database > place.database);
-        later.map(|database| ScanPosition {
-            database: *database,
-            cursor: cursor.clone(),
-        })
+        later.map(|database| ScanPosition { database: *database, cursor: cursor.clone() })
     } else {
-        Some(ScanPosition {
-            cursor: cursor.clone(),
-            ..place
-        })
+        Some(ScanPosition { cursor: cursor.clone(), ..place })
     };
     let keys = found.iter().filter_map(key).collect();
     Ok(Some(ScanBatch { place, keys, next }))
@@ -181,10 +162,7 @@ pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64
     let found = scan(&mut way, None, keys).await?;
     let settings = read_settings(context, logins(group)).await;
     let needed = settings.into_values().map(|settings| settings.fixed_minimum(group));
-    Ok(GroupSample {
-        keys: found.map(|found| found.keys).unwrap_or_default(),
-        min_replicas: needed.max().unwrap_or(0),
-    })
+    Ok(GroupSample { keys: found.map(|found| found.keys).unwrap_or_default(), min_replicas: needed.max().unwrap_or(0) })
 }
 
 fn refusal(command: &str, reply: Option<&Reply>) -> String {

@@ -81,9 +81,7 @@ impl PendingResync<'_> {
             // to a keeper, a quarantined member or a replica, and an unreachable member may be one of them by now.
             let is_accounted_later = |source| {
                 let seen = context.sightings().sighting(self.group.id, source);
-                let info = seen
-                    .filter(|seen| seen.verdict == Verdict::Up)
-                    .and_then(|seen| seen.last_info);
+                let info = seen.filter(|seen| seen.verdict == Verdict::Up).and_then(|seen| seen.last_info);
                 let member = self.group.members.get(&source);
                 member.is_some_and(|member| member.quarantine.is_none())
                     && info.is_some_and(|info| info.role == Role::Primary)
@@ -91,19 +89,12 @@ impl PendingResync<'_> {
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
             let (own, wall) = ((self.address, &info), context.times().wall);
             let lost = surplus_report(self.group, own, streamed.as_deref(), primary.as_deref(), wall);
-            let lost = lost.filter(|_| !is_covered).map(|lost| LostWrites {
-                run_id: lost.run_id.filter(|_| has_run_ids),
-                ..lost
-            });
+            let lost = lost
+                .filter(|_| !is_covered)
+                .map(|lost| LostWrites { run_id: lost.run_id.filter(|_| has_run_ids), ..lost });
             return (WritePause::NotPaused, lost);
         }
-        let own = diverged_writes(
-            self.group,
-            self.address,
-            &info,
-            primary.as_deref(),
-            context.times().wall,
-        );
+        let own = diverged_writes(self.group, self.address, &info, primary.as_deref(), context.times().wall);
         // A restarted primary that accepted no write loses nothing if it was a replica of this history, or has no keys.
         // A former primary's first return is still reported, because its last writes may be gone.
         let is_first_return =
@@ -118,11 +109,7 @@ impl PendingResync<'_> {
             }),
             false => Err("Redis before 6.2 cannot hold its writes back".to_owned()),
         };
-        let writes = if held.is_ok() {
-            WritePause::Paused
-        } else {
-            WritePause::NotPaused
-        };
+        let writes = if held.is_ok() { WritePause::Paused } else { WritePause::NotPaused };
         let info = connection.last_info();
         let effective = own.from.as_ref().ok();
         let effective = effective.and_then(|fork| effective_fork(self.group, fork, primary.as_deref()));
@@ -207,10 +194,7 @@ impl PendingResync<'_> {
         if let Some(start) = start
             && let (Ok(WriteLoss::Counted(count)), saved) = self.read(start).await
         {
-            let count = LossCount {
-                at_least: true,
-                ..count
-            };
+            let count = LossCount { at_least: true, ..count };
             return (count.writes > 0).then_some((WriteLoss::Counted(count), saved));
         }
         self.changed(why).await.map(|loss| (loss, None))
@@ -221,10 +205,7 @@ impl PendingResync<'_> {
     async fn changed(&self, why: &str) -> Option<WriteLoss> {
         let asked = ["persistence", "commandstats"].map(|section| request(["INFO", section]));
         let links = self.fence.context.links();
-        let replies = links
-            .ask(self.login(self.address), asked.into(), REQUEST_TIMEOUT)
-            .await
-            .ok()?;
+        let replies = links.ask(self.login(self.address), asked.into(), REQUEST_TIMEOUT).await.ok()?;
         let info = replies.first()?.as_text()?;
         // With an AOF, count requests instead: the changes since the last save include those replayed at startup.
         let (taken, what) = match info_number(info, "aof_enabled")? {
@@ -246,10 +227,7 @@ impl PendingResync<'_> {
     /// Pauses writes and closes client connections, so that clients look up the primary again. Then
     /// rereads INFO.
     async fn hold(&self, connection: &mut dyn OrderConnection) -> Result<(), OrderError> {
-        let fence = Fence {
-            timeout: REQUEST_TIMEOUT,
-            ..self.fence
-        };
+        let fence = Fence { timeout: REQUEST_TIMEOUT, ..self.fence };
         let pause = [request(["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"])];
         fence.configure(connection, &pause).await?;
         let kill = ["normal", "pubsub"].map(|kind| request(["CLIENT", "KILL", "TYPE", kind]));
@@ -284,10 +262,7 @@ impl PendingResync<'_> {
         let (group, address) = (&self.group.name, self.address);
         let text = cfgserver_model::text::format_loss(&lost.loss);
         tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "instance is about to resync from the primary");
-        let command = Command::LoseWrites {
-            group: self.group.id,
-            lost: lost.clone(),
-        };
+        let command = Command::LoseWrites { group: self.group.id, lost: lost.clone() };
         let context = self.fence.context;
         let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
         // With slow disks each commit may time out, so the previous attempt's report counts if it is committed by now.
@@ -317,10 +292,7 @@ fn as_lower_bound(loss: WriteLoss) -> WriteLoss {
         WriteLoss::Counted(LossCount { writes: 0, .. }) => {
             unknown("the primary has restarted since, and may have less", None)
         }
-        WriteLoss::Counted(count) => WriteLoss::Counted(LossCount {
-            at_least: true,
-            ..count
-        }),
+        WriteLoss::Counted(count) => WriteLoss::Counted(LossCount { at_least: true, ..count }),
         WriteLoss::Unknown { .. } => loss,
     }
 }

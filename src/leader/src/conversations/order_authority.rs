@@ -64,10 +64,8 @@ impl OtherClusterSearch {
         let standing = &state.header().standing;
         let mut instances = answering(context, state.groups().map(AsRef::as_ref))?;
         for cluster in state.redis_clusters() {
-            let (picture, config) = (
-                context.redis_clusters().snapshot(&cluster.name)?,
-                state.config_of(&cluster.config),
-            );
+            let (picture, config) =
+                (context.redis_clusters().snapshot(&cluster.name)?, state.config_of(&cluster.config));
             let first = picture.reachable_nodes().next();
             instances.extend(first.map(|(node, _)| InstanceConnectInfo::new(node.address, &config)));
         }
@@ -129,11 +127,7 @@ async fn find_others(
     let asked = instances.into_iter().map(|login| async move {
         let address = login.address;
         // An instance that refuses CLIENT LIST counts as managed by no other cluster.
-        let others = context
-            .links()
-            .others(login, CLIENT_LIST_TIMEOUT)
-            .await
-            .unwrap_or_default();
+        let others = context.links().others(login, CLIENT_LIST_TIMEOUT).await.unwrap_or_default();
         (address, others)
     });
     let mut found = pin!(stream::iter(asked.collect::<Vec<_>>()).buffered(MAX_CONCURRENT_QUERIES));
@@ -148,10 +142,7 @@ async fn find_others(
 /// Whether this cluster may send orders to a group's instances. Before its first order it checks
 /// once more for other clusters, and commits that it is active.
 pub async fn may_send_orders(context: &dyn LeaderContext, group: &Group) -> bool {
-    may_send_orders_to(context, || {
-        answering(context, std::iter::once(group)).unwrap_or_default()
-    })
-    .await
+    may_send_orders_to(context, || answering(context, std::iter::once(group)).unwrap_or_default()).await
 }
 
 /// Whether this cluster may send orders. Before its first order it checks `instances` once more for

@@ -41,11 +41,7 @@ pub struct JobDone {
 impl JobDone {
     fn new(id: ConnectionId, connection: Option<Box<dyn OrderConnection>>, news: ConnectionEvent) -> Self {
         let connection = connection.filter(|_| news.keeps_connection());
-        Self {
-            id,
-            connection,
-            event: news,
-        }
+        Self { id, connection, event: news }
     }
 
     /// Returns who owns the connection: the probe if it is borrowed, otherwise the leader.
@@ -150,11 +146,7 @@ async fn read(
         rewrites: stats.map_or(0, count_config_rewrites),
         syncs_always: value(2).is_some_and(|value| value == "always") && value(3).is_some_and(|value| value == "no"),
     };
-    Ok(InstanceInfo {
-        write_minimum,
-        saving: Some(saving),
-        ..connection.refresh(READ_TIMEOUT).await?
-    })
+    Ok(InstanceInfo { write_minimum, saving: Some(saving), ..connection.refresh(READ_TIMEOUT).await? })
 }
 
 async fn give(
@@ -177,17 +169,7 @@ async fn give(
         process: run_id,
         is_desired: &|state, info| {
             let (sightings, wall) = (context.seen(id.group), context.times().wall);
-            is_wanted(
-                state,
-                &sightings,
-                OrderCheckInput {
-                    fleet: state,
-                    info,
-                    wall,
-                },
-                id,
-                (run_id, &order),
-            )
+            is_wanted(state, &sightings, OrderCheckInput { fleet: state, info, wall }, id, (run_id, &order))
         },
         timeout: match order {
             Order::BlockWrites { .. } | Order::CloseClients => timeout_for(context, id, Fence::ORDER_TIMEOUT),
@@ -247,17 +229,9 @@ pub(super) async fn send_order(
         may_write
     };
     let is_fenced = group.manages_minimum() && group.members.contains_key(&address);
-    let file = if is_fenced || !group.config.rewrites_config {
-        ConfigFile::Keep
-    } else {
-        ConfigFile::Rewrite
-    };
+    let file = if is_fenced || !group.config.rewrites_config { ConfigFile::Keep } else { ConfigFile::Rewrite };
     let result = match reported {
-        Ok(()) => {
-            connection
-                .execute((order, file), run_id, &may_leave, fence.timeout)
-                .await
-        }
+        Ok(()) => connection.execute((order, file), run_id, &may_leave, fence.timeout).await,
         Err(error) => Err(error),
     };
     if writes == WritePause::Paused {
@@ -335,26 +309,13 @@ mod tests {
         let (name, wall) = (GroupName::new("g").unwrap(), Timestamp(1));
         let address = Address::new([10, 0, 0, 1].into(), 6379).unwrap();
         let mut state = State::default();
-        let command = Command::Monitor {
-            host: None,
-            name: name.clone(),
-            primary: address,
-            quorum: 1,
-            settings: Vec::new(),
-        };
+        let command =
+            Command::Monitor { host: None, name: name.clone(), primary: address, quorum: 1, settings: Vec::new() };
         apply(&mut state, &Entry::new(command, wall));
-        let id = ConnectionId {
-            group: state.group_named("g").unwrap().id,
-            address,
-            serial: 1,
-        };
+        let id = ConnectionId { group: state.group_named("g").unwrap().id, address, serial: 1 };
         let info = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
         let wants = |state: &State, order: &Order| {
-            let read = OrderCheckInput {
-                fleet: state,
-                info: &info,
-                wall,
-            };
+            let read = OrderCheckInput { fleet: state, info: &info, wall };
             is_wanted(state, &BTreeMap::new(), read, id, (&info.run_id, order))
         };
         assert!(wants(&state, &Order::Unpause));

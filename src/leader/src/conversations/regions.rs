@@ -24,10 +24,7 @@ pub(super) async fn switch(
     loop {
         let (term, state) = checked.next_check()?;
         let settings = read_settings(context, moving(&state, request)).await;
-        let (seen, times) = (
-            LeaderObservations::new(context, term, &state),
-            state.times(context.times()),
-        );
+        let (seen, times) = (LeaderObservations::new(context, term, &state), state.times(context.times()));
         let (plan, mut groups) = check_switch(&state, request, &seen, &settings, times, seen.now);
         if request.check || (plan.refused.is_empty() && plan.does_nothing()) {
             return WriteReply::document(&plan);
@@ -66,10 +63,7 @@ pub(super) async fn switch(
 /// Makes `region` the decider (authoritative region) of these joined pools. Returns `false` if they
 /// have changed since the check.
 async fn decide(checked: &CheckedChange<'_>, names: &BTreeSet<PoolName>, region: &str) -> Result<bool, WriteError> {
-    let change = JoinedChange::Decide {
-        names: names.clone(),
-        region: region.to_owned(),
-    };
+    let change = JoinedChange::Decide { names: names.clone(), region: region.to_owned() };
     Ok(names.is_empty() || checked.propose(Command::Joined(change)).await?.is_some())
 }
 
@@ -100,10 +94,7 @@ pub(super) async fn take_over(
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
-        let (seen, times) = (
-            LeaderObservations::new(context, term, &state),
-            state.times(context.times()),
-        );
+        let (seen, times) = (LeaderObservations::new(context, term, &state), state.times(context.times()));
         let (plan, takeover) = check_takeover(&state, request, &seen, times, seen.now);
         if request.check {
             return WriteReply::document(&plan);

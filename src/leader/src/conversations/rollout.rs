@@ -101,11 +101,7 @@ async fn note(context: &dyn LeaderContext, engine: &mut RolloutEngine, news: Rol
 
 fn log(stage: &RolloutStage) {
     match stage {
-        RolloutStage::Stopped {
-            group,
-            instance,
-            reason,
-        } => {
+        RolloutStage::Stopped { group, instance, reason } => {
             warn!(target: "cfgserver::control", %group, %instance, %reason, "rollout of Redis settings stopped");
         }
         RolloutStage::Begun => info!(target: "cfgserver::control", "rollout of Redis settings started"),

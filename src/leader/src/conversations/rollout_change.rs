@@ -136,13 +136,9 @@ impl InstanceSettingsUpdate<'_> {
         if differences.is_empty() && !is_unsaved {
             return None;
         }
-        let settings = differences
-            .iter()
-            .map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
+        let settings = differences.iter().map(|one| (one.setting.wire_name.to_owned(), one.desired.clone()));
         let settings: SettingValues = settings.collect();
-        let previous = differences
-            .iter()
-            .map(|one| (one.setting.wire_name.to_owned(), one.current.clone()));
+        let previous = differences.iter().map(|one| (one.setting.wire_name.to_owned(), one.current.clone()));
         self.previous = previous.collect();
         let before = self.stopped().await;
         let shown = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} {value}"))).join(", ");
@@ -228,19 +224,9 @@ impl InstanceSettingsUpdate<'_> {
         let context = self.context;
         let is_wanted = |state: &State, _: &InstanceInfo| {
             let times = (context.now(), context.times().wall);
-            may_change(
-                (state, context.sightings()),
-                self.begun,
-                (self.group, self.address),
-                times,
-            )
+            may_change((state, context.sightings()), self.begun, (self.group, self.address), times)
         };
-        let fence = Fence {
-            context,
-            process,
-            is_desired: &is_wanted,
-            timeout: CHANGE_TIMEOUT,
-        };
+        let fence = Fence { context, process, is_desired: &is_wanted, timeout: CHANGE_TIMEOUT };
         let file = match self.group {
             RolloutTarget::Group(group) if start_fence::is_fenced(context, group.id, self.address) => ConfigFile::Keep,
             RolloutTarget::Group(_) | RolloutTarget::Shard(..) => ConfigFile::of(&self.login()),
@@ -321,8 +307,6 @@ impl InstanceSettingsUpdate<'_> {
     }
 
     fn know(&self, seen: ObservedSettings) {
-        self.context
-            .redis_settings()
-            .put(self.address, seen, self.context.now());
+        self.context.redis_settings().put(self.address, seen, self.context.now());
     }
 }

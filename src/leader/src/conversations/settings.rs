@@ -31,10 +31,7 @@ pub(super) fn pairs(reply: Reply) -> ConfigReply {
         _ => String::new(),
     };
     match reply {
-        Reply::Array(words) => Ok(words
-            .chunks_exact(2)
-            .map(|pair| (text(&pair[0]), text(&pair[1])))
-            .collect()),
+        Reply::Array(words) => Ok(words.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()),
         Reply::Error(error) => Err(with_rename_hint(&error).into_owned()),
         _ => Err("the reply to CONFIG GET is not a list".to_owned()),
     }
@@ -86,9 +83,7 @@ enum ConfigSetOutcome {
 }
 
 fn requests(settings: &[(String, String)], saves: bool, way: SettingsSendMode) -> Vec<Request> {
-    let set = settings
-        .iter()
-        .map(|(name, value)| request(["CONFIG", "SET", name, value]));
+    let set = settings.iter().map(|(name, value)| request(["CONFIG", "SET", name, value]));
     let rewrite = saves.then(|| request(["CONFIG", "REWRITE"]));
     let changes = set.chain(rewrite);
     match way {
@@ -157,49 +152,23 @@ mod tests {
         let settings = [("maxmemory".to_owned(), "1".to_owned())];
         let saves = true;
         let sent = requests(&settings, saves, SettingsSendMode::OneByOne);
-        assert_eq!(
-            sent,
-            [
-                request(["CONFIG", "SET", "maxmemory", "1"]),
-                request(["CONFIG", "REWRITE"])
-            ]
-        );
+        assert_eq!(sent, [request(["CONFIG", "SET", "maxmemory", "1"]), request(["CONFIG", "REWRITE"])]);
         let one_by_one = |replies: &[Reply]| outcome(replies, 1, SettingsSendMode::OneByOne);
         assert_eq!(one_by_one(&[Reply::OK, Reply::OK]), ConfigSetOutcome::Set(Ok(())));
         let unsaved = one_by_one(&[Reply::OK, error("ERR no file")]);
         assert_eq!(unsaved, ConfigSetOutcome::Set(Err("ERR no file".to_owned())));
-        assert_eq!(
-            one_by_one(&[error("ERR x"), Reply::OK]),
-            ConfigSetOutcome::Refused("ERR x".to_owned())
-        );
+        assert_eq!(one_by_one(&[error("ERR x"), Reply::OK]), ConfigSetOutcome::Refused("ERR x".to_owned()));
     }
 
     #[test]
     fn settings_are_changed_and_saved_in_one_transaction() {
-        let settings = [
-            ("maxmemory".to_owned(), "1".to_owned()),
-            ("save".to_owned(), String::new()),
-        ];
+        let settings = [("maxmemory".to_owned(), "1".to_owned()), ("save".to_owned(), String::new())];
         let saves = true;
         let requests = requests(&settings, saves, SettingsSendMode::Transaction);
-        let shown = |words: &Request| {
-            words
-                .iter()
-                .map(|word| String::from_utf8_lossy(word).into_owned())
-                .collect()
-        };
+        let shown = |words: &Request| words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         let shown: Vec<Vec<String>> = requests.iter().map(shown).collect();
         let shown: Vec<String> = shown.iter().map(|words| words.join(" ")).collect();
-        assert_eq!(
-            shown,
-            [
-                "MULTI",
-                "CONFIG SET maxmemory 1",
-                "CONFIG SET save ",
-                "CONFIG REWRITE",
-                "EXEC"
-            ]
-        );
+        assert_eq!(shown, ["MULTI", "CONFIG SET maxmemory 1", "CONFIG SET save ", "CONFIG REWRITE", "EXEC"]);
     }
 
     #[test]
@@ -215,27 +184,10 @@ mod tests {
     #[test]
     fn a_forbidden_command_discards_the_transaction() {
         let aborted = |set: Reply, rewrite: Reply| transacted(&[Reply::OK, set, rewrite, error("EXECABORT")]);
-        assert_eq!(
-            aborted(queued(), error("NOPERM")),
-            ConfigSetOutcome::NotSaved("NOPERM".to_owned())
-        );
-        assert_eq!(
-            aborted(error("NOPERM"), error("NOPERM")),
-            ConfigSetOutcome::Refused("NOPERM".to_owned())
-        );
-        assert_eq!(
-            aborted(queued(), queued()),
-            ConfigSetOutcome::Refused("EXECABORT".to_owned())
-        );
-        let one_by_one = [
-            error("ERR unknown"),
-            Reply::OK,
-            error("ERR no file"),
-            error("ERR unknown"),
-        ];
-        assert_eq!(
-            transacted(&one_by_one),
-            ConfigSetOutcome::Set(Err("ERR no file".to_owned()))
-        );
+        assert_eq!(aborted(queued(), error("NOPERM")), ConfigSetOutcome::NotSaved("NOPERM".to_owned()));
+        assert_eq!(aborted(error("NOPERM"), error("NOPERM")), ConfigSetOutcome::Refused("NOPERM".to_owned()));
+        assert_eq!(aborted(queued(), queued()), ConfigSetOutcome::Refused("EXECABORT".to_owned()));
+        let one_by_one = [error("ERR unknown"), Reply::OK, error("ERR no file"), error("ERR unknown")];
+        assert_eq!(transacted(&one_by_one), ConfigSetOutcome::Set(Err("ERR no file".to_owned())));
     }
 }

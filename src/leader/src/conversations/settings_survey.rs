@@ -23,19 +23,13 @@ pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> Flee
     // Redis Cluster nodes differ from groups by design, so survey them only if the fleet file has settings for them.
     let is_surveyed =
         |group: &RolloutTarget| !matches!(group, RolloutTarget::Shard(cluster, _) if cluster.config.redis.is_empty());
-    let places = RolloutTarget::all(&state)
-        .into_iter()
-        .filter(is_surveyed)
-        .flat_map(|group| {
-            let place = |address| {
-                let place = SurveyedInstance {
-                    address,
-                    group: group.name(),
-                };
-                (place, group.login(&state, address))
-            };
-            Vec::from_iter(group.instances().into_iter().map(place))
-        });
+    let places = RolloutTarget::all(&state).into_iter().filter(is_surveyed).flat_map(|group| {
+        let place = |address| {
+            let place = SurveyedInstance { address, group: group.name() };
+            (place, group.login(&state, address))
+        };
+        Vec::from_iter(group.instances().into_iter().map(place))
+    });
     let asked = places.map(|(place, login)| async move {
         let asked = vec![request(["CONFIG", "GET", pattern])];
         (place, context.links().ask(login, asked, READ_TIMEOUT).await)

@@ -69,15 +69,9 @@ fn is_discovered(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
         Some(_) => sighting.dir != DataDir::Pending,
         None => sighting.error.is_some(),
     };
-    let primary = seen
-        .get(&group.primary)
-        .and_then(|sighting| sighting.last_info.as_ref());
+    let primary = seen.get(&group.primary).and_then(|sighting| sighting.last_info.as_ref());
     let listed = primary.map_or(0, |info| info.replicas.len() + info.named_replicas.len());
-    group.members.len() > listed
-        && group
-            .members
-            .keys()
-            .all(|address| seen.get(address).is_some_and(is_read))
+    group.members.len() > listed && group.members.keys().all(|address| seen.get(address).is_some_and(is_read))
 }
 
 async fn read_setups(context: &dyn LeaderContext, group: &Group) -> InstanceSetups {
@@ -104,10 +98,7 @@ async fn try_rewrite(
         let Some(group) = state.group(group.id) else {
             return false;
         };
-        let is_member = group
-            .members
-            .get(&address)
-            .is_some_and(|member| member.quarantine.is_none());
+        let is_member = group.members.get(&address).is_some_and(|member| member.quarantine.is_none());
         let is_managed = group.config.mode == GroupMode::Manage && !group.manages_minimum() && group.failover.is_none();
         is_member && is_managed && group.config.rewrites_config && info.config_file.is_some() && !info.loading
     };
@@ -119,16 +110,8 @@ async fn try_rewrite(
     let login = InstanceConnectInfo::new(address, &group.config);
     let opening = context.links().open_beside(login, context.term()?, QUERY_TIMEOUT);
     let mut connection = opening.await.ok()?;
-    let fence = Fence {
-        context,
-        process: &info.run_id,
-        is_desired: &is_desired,
-        timeout: Fence::ORDER_TIMEOUT,
-    };
-    match fence
-        .configure(connection.as_mut(), &[request(["CONFIG", "REWRITE"])])
-        .await
-    {
+    let fence = Fence { context, process: &info.run_id, is_desired: &is_desired, timeout: Fence::ORDER_TIMEOUT };
+    match fence.configure(connection.as_mut(), &[request(["CONFIG", "REWRITE"])]).await {
         Err(OrderError::Refused(error)) => Some((address, SetupFault::of_rewrite(error)?)),
         Ok(_) => {
             config_files::record_rewrite(context, (group.id, address), &info.run_id, Ok(())).await;

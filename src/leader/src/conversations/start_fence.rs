@@ -29,11 +29,7 @@ pub(super) async fn save_again(context: &dyn LeaderContext, id: GroupId, address
         if record.fences.remove(&address).is_none() {
             return Ok(());
         }
-        let command = Command::Durability {
-            group: id,
-            on: group.version,
-            record: Box::new(record),
-        };
+        let command = Command::Durability { group: id, on: group.version, record: Box::new(record) };
         let committed = within(context, COMMIT_TIMEOUT, context.propose(command, None)).await;
         if matches!(committed, Some(Ok(reply)) if reply.is_done()) {
             return Ok(());

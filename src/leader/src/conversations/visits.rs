@@ -36,9 +36,7 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
         VisitOrder::Detach { .. } => Ok(AccessSetup::default()),
     };
     let done = match admission {
-        Ok(admission) => turn(context, term, login, visit, &admission)
-            .await
-            .map_err(QueryError::from),
+        Ok(admission) => turn(context, term, login, visit, &admission).await.map_err(QueryError::from),
         Err(reason) => Err(QueryError::other(reason)),
     };
     if let Err(error) = &done {
@@ -90,12 +88,7 @@ async fn turn(
     let is_wanted = |state: &State, info: &InstanceInfo| {
         !info.cluster_enabled && may_order(state, visit, info, context.times().wall)
     };
-    let fence = Fence {
-        context,
-        process,
-        is_desired: &is_wanted,
-        timeout: Fence::ORDER_TIMEOUT,
-    };
+    let fence = Fence { context, process, is_desired: &is_wanted, timeout: Fence::ORDER_TIMEOUT };
     let settings = wanted_settings(context, visit, login.clone()).await;
     let mut connection = open(context, login.clone(), term, &fence).await?;
     if !admission.requests.is_empty() {
@@ -107,9 +100,7 @@ async fn turn(
         drop(connection);
         connection = open(context, login, term, &fence).await?;
         if admission.saves_users {
-            fence
-                .configure(connection.as_mut(), &[request(["ACL", "SAVE"])])
-                .await?;
+            fence.configure(connection.as_mut(), &[request(["ACL", "SAVE"])]).await?;
         }
     }
     let stale = visit.order.stale_reads(connection.last_info());
@@ -142,20 +133,14 @@ async fn open(
     fence: &Fence<'_>,
 ) -> Result<Box<dyn OrderConnection>, OrderError> {
     let connection = context.links().open(login, term, VISIT_TIMEOUT).await?;
-    if fence.may_write(connection.last_info()) {
-        Ok(connection)
-    } else {
-        Err(OrderError::LeaseLost)
-    }
+    if fence.may_write(connection.last_info()) { Ok(connection) } else { Err(OrderError::LeaseLost) }
 }
 
 /// Builds the requests that give a joining instance its group's desired Redis settings, before it
 /// serves clients.
 async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: InstanceConnectInfo) -> Vec<Request> {
     let state = context.state();
-    let group = state
-        .group(visit.group)
-        .filter(|_| matches!(visit.order, VisitOrder::Copy { .. }));
+    let group = state.group(visit.group).filter(|_| matches!(visit.order, VisitOrder::Copy { .. }));
     let wanted = group.map(|group| desired_settings(&state, group)).unwrap_or_default();
     if wanted.is_empty() {
         return Vec::new();
@@ -167,10 +152,6 @@ async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: Inst
 
 async fn stale_reads(context: &dyn LeaderContext, login: InstanceConnectInfo) -> StaleReads {
     let asked = vec![request(["CONFIG", "GET", StaleReads::SETTING])];
-    let replies = context
-        .links()
-        .ask(login, asked, VISIT_TIMEOUT)
-        .await
-        .unwrap_or_default();
+    let replies = context.links().ask(login, asked, VISIT_TIMEOUT).await.unwrap_or_default();
     StaleReads::of(replies.first().and_then(setting_value))
 }

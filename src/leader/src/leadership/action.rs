@@ -59,10 +59,7 @@ pub enum LeaderAction<R> {
     /// Makes the probe read INFO from all members of a group immediately.
     RefreshInfo(GroupId),
     /// Sends the result of a request to the operator.
-    Answer {
-        reply: R,
-        result: Result<WriteReply, WriteError>,
-    },
+    Answer { reply: R, result: Result<WriteReply, WriteError> },
     /// Refuses an operator's request for a reason that is only valid while this node is the leader.
     /// Without the lease the reply is [`WriteError::NoLeader`], because another node may have newer
     /// state.

@@ -224,10 +224,7 @@ impl<R> LeaderEngine<R> {
         note: impl FnOnce(&PlanContext<'_>),
     ) {
         let id = group.id;
-        let mut memory = self
-            .planner_states
-            .remove(&id)
-            .unwrap_or_else(|| Box::new(PlannerState::new(self.since)));
+        let mut memory = self.planner_states.remove(&id).unwrap_or_else(|| Box::new(PlannerState::new(self.since)));
         for address in self.connections.close_outdated(group, &mut self.actions) {
             memory.link_closed(address);
         }
@@ -269,11 +266,7 @@ impl<R> LeaderEngine<R> {
     ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
         while let Some(mut request) = self.next_request(input.group.id) {
             let mut case = Case::Requested;
-            let role = match request
-                .start
-                .as_ref()
-                .map(|report| planner::plan_start(input, memory, report, now))
-            {
+            let role = match request.start.as_ref().map(|report| planner::plan_start(input, memory, report, now)) {
                 None => None,
                 Some(StartStep::Reply(role)) => Some(role),
                 Some(StartStep::RefreshInfo) => {
@@ -286,17 +279,12 @@ impl<R> LeaderEngine<R> {
                 }
             };
             if let Some(role) = role {
-                self.actions
-                    .extend(request.reply.map(|reply| LeaderAction::Tell { reply, role }));
+                self.actions.extend(request.reply.map(|reply| LeaderAction::Tell { reply, role }));
                 continue;
             }
             match plan_manual_failover(input, memory, request.options, now) {
                 Ok(actions) => {
-                    let plan = FailoverPlan {
-                        actions,
-                        cases: vec![case],
-                        ..FailoverPlan::default()
-                    };
+                    let plan = FailoverPlan { actions, cases: vec![case], ..FailoverPlan::default() };
                     return (plan, Some(request));
                 }
                 Err(refusal) => match (requests::refused(refusal), request.reply) {
@@ -328,10 +316,7 @@ impl<R> LeaderEngine<R> {
         for action in actions {
             match action {
                 Action::Propose(command) => {
-                    self.actions.push(LeaderAction::Propose {
-                        group: group.clone(),
-                        command: command.clone(),
-                    });
+                    self.actions.push(LeaderAction::Propose { group: group.clone(), command: command.clone() });
                     let request = request.take();
                     self.proposing.insert(id, Proposal { command, request });
                 }
@@ -347,15 +332,11 @@ impl<R> LeaderEngine<R> {
                     }
                 }
                 Action::ReadInfo(address) => {
-                    self.connections
-                        .enqueue((id, address), ConnectionJob::Read, &mut self.actions);
+                    self.connections.enqueue((id, address), ConnectionJob::Read, &mut self.actions);
                 }
-                Action::ResolveHost { host, port, known } => self.actions.push(LeaderAction::Look {
-                    group: group.clone(),
-                    host,
-                    port,
-                    known,
-                }),
+                Action::ResolveHost { host, port, known } => {
+                    self.actions.push(LeaderAction::Look { group: group.clone(), host, port, known })
+                }
                 Action::RefreshInfo => self.actions.push(LeaderAction::RefreshInfo(id)),
                 Action::HandOver(node) => self.hand_over = LeadershipTransfer::Wanted(node),
             }
@@ -419,12 +400,7 @@ impl<R> LeaderEngine<R> {
             }
             self.held_until.insert(id, now.plus(pause_ms));
         }
-        let Some(FailoverRequest {
-            options,
-            start,
-            reply: Some(reply),
-        }) = proposal.request
-        else {
+        let Some(FailoverRequest { options, start, reply: Some(reply) }) = proposal.request else {
             // No client awaits a reply, and planned work retries on its next poll.
             return;
         };
@@ -596,17 +572,8 @@ impl<R> LeaderEngine<R> {
     }
 
     fn ask_for(&mut self, group: GroupId, coordinated: bool, to: Address, twin: Option<Address>) {
-        let options = FailoverOptions {
-            coordinated,
-            to: Some(to),
-            twin,
-            ..FailoverOptions::default()
-        };
-        let request = FailoverRequest {
-            options,
-            start: None,
-            reply: None,
-        };
+        let options = FailoverOptions { coordinated, to: Some(to), twin, ..FailoverOptions::default() };
+        let request = FailoverRequest { options, start: None, reply: None };
         self.requests.entry(group).or_default().push_back(request);
         self.dirty.insert(group);
     }
@@ -633,10 +600,7 @@ impl<R> LeaderEngine<R> {
 
     /// Records how long writes were paused, if `command` completed a switchover or split.
     fn note_pause(&mut self, id: GroupId, command: &Command, reply: &WriteReply, now: Instant) {
-        let moves = matches!(
-            command,
-            Command::CompletePromotion { .. } | Command::CompleteSplit { .. }
-        );
+        let moves = matches!(command, Command::CompletePromotion { .. } | Command::CompleteSplit { .. });
         let memory = self.planner_states.get(&id).filter(|_| moves && reply.is_done());
         if let Some(since) = memory.and_then(|memory| memory.writes_paused_since()) {
             self.work.on_moved(id, now.since(since));

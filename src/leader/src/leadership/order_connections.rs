@@ -54,11 +54,7 @@ impl ConnectionEntry {
         }
         if let Some(job) = self.queue.pop_front() {
             self.busy = true;
-            let id = ConnectionId {
-                group,
-                address,
-                serial: self.serial,
-            };
+            let id = ConnectionId { group, address, serial: self.serial };
             actions.push(LeaderAction::Run { id, job });
         }
     }
@@ -93,32 +89,17 @@ impl OrderConnections {
             used_at: now,
             orders: 0,
         };
-        let id = ConnectionId {
-            group: group.id,
-            address,
-            serial: slot.serial,
-        };
+        let id = ConnectionId { group: group.id, address, serial: slot.serial };
         let before = self.slots.insert((group.id, address), slot);
-        let waiting = before
-            .iter()
-            .flat_map(|slot| &slot.queue)
-            .filter(|job| is_order(job))
-            .count();
+        let waiting = before.iter().flat_map(|slot| &slot.queue).filter(|job| is_order(job)).count();
         if let Some(before) = before {
             if !before.busy {
-                actions.push(LeaderAction::Close(ConnectionId {
-                    serial: before.serial,
-                    ..id
-                }));
+                actions.push(LeaderAction::Close(ConnectionId { serial: before.serial, ..id }));
             } else if before.orders as usize > waiting {
                 self.replaced.insert(before.serial);
             }
         }
-        actions.push(LeaderAction::Connect {
-            id,
-            group: group.clone(),
-            may_borrow: group.failover.is_some(),
-        });
+        actions.push(LeaderAction::Connect { id, group: group.clone(), may_borrow: group.failover.is_some() });
         waiting > 0
     }
 
@@ -228,11 +209,7 @@ impl OrderConnections {
         for address in &closing {
             // A busy connection is closed later, when its open or read completes.
             if let Some(slot) = self.slots.remove(&(group, *address)).filter(|slot| !slot.busy) {
-                actions.push(LeaderAction::Close(ConnectionId {
-                    group,
-                    address: *address,
-                    serial: slot.serial,
-                }));
+                actions.push(LeaderAction::Close(ConnectionId { group, address: *address, serial: slot.serial }));
             }
         }
         closing
@@ -280,10 +257,7 @@ mod tests {
     }
 
     fn order() -> ConnectionJob {
-        ConnectionJob::Order {
-            run_id: RunId::new("a"),
-            order: Order::Promote,
-        }
+        ConnectionJob::Order { run_id: RunId::new("a"), order: Order::Promote }
     }
 
     fn opened(group: &Arc<Group>, owner: ConnectionOwner) -> (OrderConnections, ConnectionId) {
@@ -304,21 +278,9 @@ mod tests {
         let (place, mut actions) = ((group.id, address()), Actions::new());
         assert!(connections.enqueue(place, ConnectionJob::Read, &mut actions));
         assert!(connections.enqueue(place, order(), &mut actions));
-        assert_eq!(
-            actions,
-            [LeaderAction::Run {
-                id,
-                job: ConnectionJob::Read
-            }]
-        );
+        assert_eq!(actions, [LeaderAction::Run { id, job: ConnectionJob::Read }]);
         actions.clear();
-        connections.done(
-            id,
-            ConnectionEvent::Read(Ok(facts())),
-            ConnectionOwner::Leader,
-            NOW,
-            &mut actions,
-        );
+        connections.done(id, ConnectionEvent::Read(Ok(facts())), ConnectionOwner::Leader, NOW, &mut actions);
         assert_eq!(actions, [LeaderAction::Run { id, job: order() }]);
         assert!(connections.have_orders());
     }
@@ -340,10 +302,7 @@ mod tests {
         let lost = ConnectionEvent::Answered(Err(OrderFailure::Unknown));
         assert_eq!(news, [ConnectionEvent::Read(Err(OrderLinkError::Failed)), lost]);
         assert!(!connections.have_orders());
-        assert!(
-            !connections.enqueue(place, order(), &mut actions),
-            "there is no connection"
-        );
+        assert!(!connections.enqueue(place, order(), &mut actions), "there is no connection");
     }
 
     /// Leadership must not be handed over while an order may still land.
@@ -357,10 +316,7 @@ mod tests {
         assert!(connections.have_orders());
         actions.clear();
         let answer = ConnectionEvent::Answered(Ok(Some(facts())));
-        assert_eq!(
-            connections.done(id, answer.clone(), ConnectionOwner::Leader, NOW, &mut actions),
-            [answer]
-        );
+        assert_eq!(connections.done(id, answer.clone(), ConnectionOwner::Leader, NOW, &mut actions), [answer]);
         assert_eq!(actions, [LeaderAction::Close(id)]);
         assert!(!connections.have_orders());
     }
@@ -394,13 +350,7 @@ mod tests {
         assert_eq!(connections.close_outdated(&group, &mut actions), []);
         connections.enqueue((group.id, address()), order(), &mut actions);
         assert_eq!(connections.close_outdated(&changed, &mut actions), []);
-        connections.done(
-            id,
-            ConnectionEvent::Answered(Ok(Some(facts()))),
-            ConnectionOwner::Leader,
-            NOW,
-            &mut actions,
-        );
+        connections.done(id, ConnectionEvent::Answered(Ok(Some(facts()))), ConnectionOwner::Leader, NOW, &mut actions);
         assert_eq!(connections.close_outdated(&changed, &mut actions), [address()]);
         assert_eq!(actions.pop(), Some(LeaderAction::Close(id)));
     }

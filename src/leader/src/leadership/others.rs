@@ -153,11 +153,7 @@ mod tests {
 
     fn own(generation: u64) -> OwnCluster {
         OwnCluster {
-            side: ClusterTag {
-                cluster: "c1".into(),
-                generation,
-                acts: true,
-            },
+            side: ClusterTag { cluster: "c1".into(), generation, acts: true },
             nodes: BTreeSet::from(["aaaaaaaa".into()]),
             may_close: true,
         }
@@ -165,10 +161,7 @@ mod tests {
 
     fn found(list: &str, generation: u64) -> (String, Option<u64>) {
         let others = OtherClusterNodes::from_client_list(list.as_bytes(), &own(generation));
-        (
-            others.text().to_string(),
-            others.later_generation().map(|(_, generation)| generation),
-        )
+        (others.text().to_string(), others.later_generation().map(|(_, generation)| generation))
     }
 
     #[test]

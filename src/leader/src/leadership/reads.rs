@@ -70,10 +70,7 @@ impl ReadReplicaTracker {
                 let decided = decided.filter(|reads| *reads.reason != *BEFORE_PROMOTION);
                 let sheds = state.sheds_reads(group, *address, wall);
                 let serves = committed.is_some_and(|committed| committed.contains(address));
-                let place = match (
-                    decided.map(|reads| reads.serves),
-                    read_eligibility(group, *address, rules, &seen),
-                ) {
+                let place = match (decided.map(|reads| reads.serves), read_eligibility(group, *address, rules, &seen)) {
                     (Some(false), _) | (_, ReadEligibility::Unusable(_)) => ReadRole::Out,
                     (Some(true), _) => ReadRole::In,
                     // Commit no first list until every replica's eligibility is known.
@@ -92,11 +89,7 @@ impl ReadReplicaTracker {
                     (None, ReadEligibility::Unknown) if serves => ReadRole::In,
                     (None, ReadEligibility::Unknown) => ReadRole::Out,
                     (None, ReadEligibility::Lagging(bytes)) => {
-                        let rank = if serves {
-                            FallbackRank::Serving
-                        } else {
-                            FallbackRank::Unfit
-                        };
+                        let rank = if serves { FallbackRank::Serving } else { FallbackRank::Unfit };
                         ReadRole::Spare(rank, bytes.unwrap_or(u64::MAX))
                     }
                 };
@@ -153,22 +146,14 @@ mod tests {
     }
 
     fn up(info: InstanceInfo) -> Sighting {
-        Sighting {
-            verdict: Verdict::Up,
-            last_info: Some(Arc::new(info)),
-            ..Sighting::default()
-        }
+        Sighting { verdict: Verdict::Up, last_info: Some(Arc::new(info)), ..Sighting::default() }
     }
 
     impl Watched {
         fn new() -> Self {
             let name = group().name;
             let pool = PoolName::new("p").unwrap();
-            let server = PoolServer {
-                name: ServerName::new("server1").unwrap(),
-                weight: 1,
-                group: name.clone(),
-            };
+            let server = PoolServer { name: ServerName::new("server1").unwrap(), weight: 1, group: name.clone() };
             let mut config = PoolConfig::new(RingConfig::default(), vec![server]);
             config.reads.read_replicas = true;
             let new = NewGroup {
@@ -205,18 +190,12 @@ mod tests {
         fn apply(&mut self, command: Command) {
             let at = Timestamp(self.now);
             let applied = apply(&mut self.state, &Entry::new(command, at));
-            assert!(
-                !matches!(applied.outcome, cfgserver_state::CommandOutcome::Rejected(_)),
-                "{applied:?}"
-            );
+            assert!(!matches!(applied.outcome, cfgserver_state::CommandOutcome::Rejected(_)), "{applied:?}");
         }
 
         /// How much the primary knows that each replica has, of 100 MB.
         fn primary_has(&mut self, first_mb: u64, second_mb: u64) {
-            let line = |(address, mb): (Address, u64)| ReplicaLine {
-                address,
-                offset: mb << 20,
-            };
+            let line = |(address, mb): (Address, u64)| ReplicaLine { address, offset: mb << 20 };
             let mut primary = healthy_info("a", Role::Primary);
             primary.primary_offset = 100 << 20;
             primary.replicas = [(FIRST, first_mb), (SECOND, second_mb)].map(line).into();
@@ -310,11 +289,8 @@ mod tests {
         let mut watched = Watched::new();
         watched.look();
         let decide = |watched: &mut Watched, address, serves| {
-            let reads = Some(ReadOverride {
-                serves,
-                until: Some(Timestamp(watched.now + 5_000)),
-                reason: "tried".into(),
-            });
+            let reads =
+                Some(ReadOverride { serves, until: Some(Timestamp(watched.now + 5_000)), reason: "tried".into() });
             let name = group().name;
             watched.apply(Command::OverrideReads { name, address, reads });
         };
@@ -334,17 +310,9 @@ mod tests {
         let mut watched = Watched::new();
         watched.look();
         let group = watched.state.groups().next().unwrap().clone();
-        let proof = cfgserver_state::SwitchProof {
-            run_id: cfgserver_model::RunId::new("b"),
-            lineage: None,
-            fork: None,
-        };
-        watched.apply(Command::Adopt {
-            group: group.id,
-            on: group.version,
-            primary: FIRST,
-            proof,
-        });
+        let proof =
+            cfgserver_state::SwitchProof { run_id: cfgserver_model::RunId::new("b"), lineage: None, fork: None };
+        watched.apply(Command::Adopt { group: group.id, on: group.version, primary: FIRST, proof });
         let pool = watched.state.pools().next().unwrap();
         assert_eq!(pool.readable.of(&group.name), Some(&BTreeSet::from([SECOND])));
         assert_eq!(pool.readable.version, pool.version);

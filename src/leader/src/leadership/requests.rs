@@ -34,10 +34,7 @@ pub(super) fn answer(result: Result<WriteReply, WriteError>) -> Option<Result<Wr
 pub(super) fn in_words(why: &WriteError) -> String {
     match why {
         WriteError::NoGoodReplica(reasons) => {
-            let each: Vec<String> = reasons
-                .iter()
-                .map(|(address, why)| format!("{address} {why}"))
-                .collect();
+            let each: Vec<String> = reasons.iter().map(|(address, why)| format!("{address} {why}")).collect();
             each.join("; ")
         }
         WriteError::NoGoodPrimary(why) if why.is_empty() => "Redis before 6.2 cannot pause writes".to_owned(),

@@ -22,10 +22,7 @@ pub struct ResetRequest {
 impl ResetRequest {
     /// Creates a reset of the groups whose names match a glob pattern.
     pub fn new(pattern: Vec<u8>) -> Self {
-        Self {
-            pattern,
-            attempts_left: ATTEMPTS,
-        }
+        Self { pattern, attempts_left: ATTEMPTS }
     }
 
     /// Returns the command to propose next, or the error to send to the operator.
@@ -57,11 +54,7 @@ impl ResetRequest {
             };
             let mut forget = replicas_to_forget(&input, now);
             forget.retain(|address| !is_on_record(state, group, *address));
-            groups.push(ResetGroup {
-                group: group.id,
-                on: group.version,
-                forget,
-            });
+            groups.push(ResetGroup { group: group.id, on: group.version, forget });
         }
         Ok(Command::Reset { groups })
     }
@@ -82,12 +75,7 @@ impl ResetRequest {
 fn is_on_record(state: &State, group: &Group, address: Address) -> bool {
     let membership = state.membership(group.id);
     let leaves = membership.is_some_and(|membership| membership.leaving.contains(&address));
-    let is_other_process = || {
-        group
-            .members
-            .get(&address)
-            .is_some_and(|member| member.quarantine.is_some())
-    };
+    let is_other_process = || group.members.get(&address).is_some_and(|member| member.quarantine.is_some());
     leaves || (state.drain(address.ip).is_some() && !is_other_process())
 }
 
@@ -110,15 +98,7 @@ mod tests {
     #[test]
     fn a_reset_is_planned_again_when_groups_moved_on_but_not_for_ever() {
         let mut reset = ResetRequest::new(b"*".to_vec());
-        let mut plan = || {
-            reset.plan(
-                &State::default(),
-                |_| BTreeMap::new(),
-                1,
-                ClockReading::default(),
-                Instant(0),
-            )
-        };
+        let mut plan = || reset.plan(&State::default(), |_| BTreeMap::new(), 1, ClockReading::default(), Instant(0));
         for _ in 0..ATTEMPTS {
             assert_eq!(plan(), Ok(Command::Reset { groups: Vec::new() }));
         }
@@ -138,27 +118,16 @@ mod tests {
             assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
             state.clone()
         };
-        let before = done(Command::Monitor {
-            name: group().name,
-            primary,
-            host: None,
-            quorum: 1,
-            settings: Vec::new(),
-        });
+        let before =
+            done(Command::Monitor { name: group().name, primary, host: None, quorum: 1, settings: Vec::new() });
         let (group, on) = before.groups().map(|group| (group.id, group.version)).next().unwrap();
         let members = BTreeMap::from([(primary, member("a")), (leaving, member("b")), (lost, member("c"))]);
         done(Command::Learn { group, on, members });
-        let new = DesiredMembers {
-            leaving: BTreeSet::from([leaving]),
-            ..DesiredMembers::default()
-        };
+        let new = DesiredMembers { leaving: BTreeSet::from([leaving]), ..DesiredMembers::default() };
         let change = MembersChange::Want(new);
         let change = PlannedWorkChange::Members { group, change };
         let state = done(Command::Planned { change });
-        let down = Sighting {
-            verdict: Verdict::Down { since: Instant(0) },
-            ..Sighting::default()
-        };
+        let down = Sighting { verdict: Verdict::Down { since: Instant(0) }, ..Sighting::default() };
         let sightings = |_| BTreeMap::from([(leaving, down.clone()), (lost, down.clone())]);
         let mut reset = ResetRequest::new(b"*".to_vec());
         let Ok(Command::Reset { groups }) = reset.plan(&state, sightings, 1, ClockReading::default(), Instant(60_000))

@@ -15,10 +15,7 @@ pub struct TermVotes {
 
 impl Default for TermVotes {
     fn default() -> Self {
-        Self {
-            term: 0,
-            votes: VoteTable::new(VOTES_EXPIRE_MS),
-        }
+        Self { term: 0, votes: VoteTable::new(VOTES_EXPIRE_MS) }
     }
 }
 
@@ -43,11 +40,7 @@ mod tests {
     #[test]
     fn a_new_term_begins_without_votes() {
         let mut votes = TermVotes::default();
-        let report = VoteReport {
-            sequence: 1,
-            whole: true,
-            votes: Vec::new(),
-        };
+        let report = VoteReport { sequence: 1, whole: true, votes: Vec::new() };
         let now = Instant(0);
         votes.of(1).receive(2, &report, now);
         assert!(votes.of(1).next_expiry(now).is_some());

@@ -54,10 +54,7 @@ pub(super) fn leave_alone(draft: &mut FleetPlanDraft<'_>) -> BTreeMap<GroupName,
 
 /// Formats the `--discard-data` options that let these non-empty instances join.
 pub fn discard_options(holding: &[Address]) -> String {
-    holding
-        .iter()
-        .map(|address| format!(" {}", shell::option("--discard-data", address)))
-        .collect()
+    holding.iter().map(|address| format!(" {}", shell::option("--discard-data", address))).collect()
 }
 
 /// Returns the splits started by this and earlier applies, each with its instances. Drops those

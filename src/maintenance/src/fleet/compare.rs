@@ -39,11 +39,7 @@ mod tests {
             (Some(1), 2, 2, ValueVerdict::Same),
             (Some(1), 2, 3, ValueVerdict::Conflict),
         ] {
-            assert_eq!(
-                compare(last.as_ref(), &present, &file),
-                verdict,
-                "{last:?} {present} {file}"
-            );
+            assert_eq!(compare(last.as_ref(), &present, &file), verdict, "{last:?} {present} {file}");
         }
     }
 }

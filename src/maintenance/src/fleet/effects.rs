@@ -60,10 +60,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
         let row = TABLE[place];
         let note = format!("{}{}", groups_change(count), keepers(&after, &of, row, &to));
         let value = ValueChange::new(row.name, from, to);
-        draft
-            .plan
-            .changes
-            .push(FleetPlanLine::ChangeSetting { of, value, note });
+        draft.plan.changes.push(FleetPlanLine::ChangeSetting { of, value, note });
     }
     for ((place, from, to), groups) in own {
         let value = ValueChange::new(TABLE[place].name, from, to);
@@ -154,11 +151,7 @@ fn differs(row: &SettingSpec, before: &Group, after: &Group) -> bool {
 /// Returns the level (group, pool or defaults) that causes a setting's change.
 fn cause(draft: &FleetPlanDraft<'_>, after: &State, before: &Group, group: &Group, row: &SettingSpec) -> SettingSource {
     let own = draft.change.settings.get(&group.name);
-    let is_changed = own.is_some_and(|own| {
-        own.settings
-            .iter()
-            .any(|setting| settings::belongs_to_row(row, setting))
-    });
+    let is_changed = own.is_some_and(|own| own.settings.iter().any(|setting| settings::belongs_to_row(row, setting)));
     let is_own = is_changed && [before, group].iter().any(|group| group.own.has(row.name));
     match after.source(group, row) {
         _ if is_own => SettingSource::Own,
@@ -187,9 +180,7 @@ fn replaced_defaults(draft: &FleetPlanDraft<'_>, passed_on: &mut BTreeMap<(Strin
     for (place, row) in TABLE.iter().enumerate() {
         if old.get(row.name) != new.get(row.name) {
             let values = (shown(before, row), shown(&file.defaults, row), 0);
-            passed_on
-                .entry((SettingSource::Defaults.to_string(), place))
-                .or_insert(values);
+            passed_on.entry((SettingSource::Defaults.to_string(), place)).or_insert(values);
         }
     }
 }

@@ -46,9 +46,8 @@ pub fn infer_topology(
         let copies = other.1.role == Role::Primary && has_history_of(info, other.1);
         info.role == Role::Replica && (info.primary == Some(other.0) || listed || copies)
     };
-    let strangers = known
-        .iter()
-        .filter(|one| one.1.role == Role::Replica && !known.iter().any(|other| follows(one, other)));
+    let strangers =
+        known.iter().filter(|one| one.1.role == Role::Replica && !known.iter().any(|other| follows(one, other)));
     let strangers: Vec<String> = strangers
         .map(|(address, info)| {
             let (host, port) = (&info.primary_host, info.primary_port);
@@ -77,19 +76,14 @@ pub fn infer_topology(
         }
     };
     let Some(primary) = primary else {
-        return Err(vec![
-            "all instances are replicas of each other: make one a primary".to_owned(),
-        ]);
+        return Err(vec!["all instances are replicas of each other: make one a primary".to_owned()]);
     };
     let joins = |info: &InstanceInfo, address: Address| info.role == Role::Primary && address != primary;
     let instances = known.iter().map(|(address, info)| {
         let process = joins(info, *address).then(|| info.run_id.clone());
         (*address, process)
     });
-    Ok(InitialTopology {
-        primary,
-        instances: instances.collect(),
-    })
+    Ok(InitialTopology { primary, instances: instances.collect() })
 }
 
 /// Whether a replica shares the primary's replication history, judging by replication ids.
@@ -116,11 +110,7 @@ mod tests {
     /// An instance: `master`, `master KEYS`, `of PRIMARY`.
     fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
         let one = |(address, follows, keys): &(Address, Option<Address>, u64)| {
-            let role = if follows.is_some() {
-                Role::Replica
-            } else {
-                Role::Primary
-            };
+            let role = if follows.is_some() { Role::Replica } else { Role::Primary };
             let mut info = healthy_info(&address.to_string(), role);
             (info.primary, info.keys) = (*follows, *keys);
             info.replicas.clear();
@@ -146,17 +136,9 @@ mod tests {
     fn the_primary_is_the_one_that_is_followed_has_data_or_comes_first() {
         assert_eq!(formed(&[(A, None, 0), (B, None, 0)]), Ok((A, vec![B])), "all are empty");
         assert_eq!(formed(&[(A, None, 0), (B, None, 7)]), Ok((B, vec![A])), "one has data");
-        assert_eq!(
-            formed(&[(A, Some(B), 7), (B, None, 7)]),
-            Ok((B, vec![])),
-            "one is followed"
-        );
+        assert_eq!(formed(&[(A, Some(B), 7), (B, None, 7)]), Ok((B, vec![])), "one is followed");
         assert_eq!(formed(&[(A, Some(B), 0), (B, None, 0), (C, None, 0)]), Ok((B, vec![C])));
-        assert_eq!(
-            formed(&[(A, None, 7), (B, Some(A), 7), (C, Some(B), 7)]),
-            Ok((A, vec![])),
-            "a chain"
-        );
+        assert_eq!(formed(&[(A, None, 7), (B, Some(A), 7), (C, Some(B), 7)]), Ok((A, vec![])), "a chain");
         assert_eq!(formed(&[(A, None, 7)]), Ok((A, vec![])));
     }
 
@@ -167,10 +149,7 @@ mod tests {
         let followed = formed(&[(A, None, 0), (B, Some(A), 0), (C, None, 1)]).unwrap_err();
         assert!(followed.contains("neither replicates from the other"), "{followed}");
         let elsewhere = formed(&[(A, None, 0), (B, Some(C), 7)]).unwrap_err();
-        assert!(
-            elsewhere.contains(&format!("replicates from {C}, which is not in the list")),
-            "{elsewhere}"
-        );
+        assert!(elsewhere.contains(&format!("replicates from {C}, which is not in the list")), "{elsewhere}");
         let circle = formed(&[(A, Some(B), 0), (B, Some(A), 0)]).unwrap_err();
         assert!(circle.contains("make one a primary"), "{circle}");
     }
@@ -200,14 +179,8 @@ mod tests {
         instances.insert(C, Err(QueryError::other("connection refused")));
         let faults = infer_topology(&[A, B, C], &instances).unwrap_err();
         assert_eq!(faults.len(), 2, "{faults:?}");
-        assert!(
-            faults[0].contains("loading") && faults[1].contains("connection refused"),
-            "{faults:?}"
-        );
-        let twice = infer_topology(
-            &[A, B],
-            &BTreeMap::from([(A, instances[&B].clone()), (B, instances[&B].clone())]),
-        );
+        assert!(faults[0].contains("loading") && faults[1].contains("connection refused"), "{faults:?}");
+        let twice = infer_topology(&[A, B], &BTreeMap::from([(A, instances[&B].clone()), (B, instances[&B].clone())]));
         assert!(twice.unwrap_err()[0].contains("the same instance"));
     }
 }

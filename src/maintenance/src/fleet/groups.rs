@@ -28,9 +28,7 @@ pub fn groups_to_create<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'
     };
     let groups = request.fleet.groups.iter().filter(is_new);
     let file = FileSettings::new(state, request);
-    groups
-        .map(|(name, group)| (group, file.config(name, &group.own)))
-        .collect()
+    groups.map(|(name, group)| (group, file.config(name, &group.own))).collect()
 }
 
 /// Whether the group was restored from a backup that predates its last move: its primary was not
@@ -54,19 +52,13 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
             draft.refuse(RefusalCode::Invalid, &[&"groups", name], vec![line]);
             continue;
         }
-        let unresolved = wanted
-            .endpoints()
-            .into_iter()
-            .filter(|place| place.address.is_unresolved());
+        let unresolved = wanted.endpoints().into_iter().filter(|place| place.address.is_unresolved());
         let lines: Vec<String> = unresolved.map(|place| draft.state.why_unresolved(&place)).collect();
         if !lines.is_empty() && !request.is_about_settings() {
             draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
             continue;
         }
-        let twice = wanted
-            .instances
-            .iter()
-            .find_map(|address| Some((*address, owners.insert(*address, name)?)));
+        let twice = wanted.instances.iter().find_map(|address| Some((*address, owners.insert(*address, name)?)));
         if let Some((address, other)) = twice {
             let line = format!("{address} is in both {other} and {name}: an instance can belong to only one group");
             draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], vec![line]);
@@ -101,21 +93,15 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     }
     let taken = wanted.instances.iter().filter_map(|address| {
         let other = draft.state.group_at(*address).filter(|other| other.name != *name)?;
-        Some(format!(
-            "{address} belongs to group {0}: write group = \"{0}\" instead of its instances",
-            other.name
-        ))
+        Some(format!("{address} belongs to group {0}: write group = \"{0}\" instead of its instances", other.name))
     });
     let taken: Vec<String> = taken.collect();
     let queried = wanted.instances.iter().filter(|_| taken.is_empty());
     let errors = Vec::from_iter(queried.filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()));
     let asks_for_password = errors.iter().any(|error| error.lacks_password);
     let has_timed_out = errors.iter().any(|error| error.kind == QueryErrorKind::TimedOut);
-    let formed = if taken.is_empty() {
-        infer_topology(&wanted.instances, draft.input.new_instances)
-    } else {
-        Err(taken)
-    };
+    let formed =
+        if taken.is_empty() { infer_topology(&wanted.instances, draft.input.new_instances) } else { Err(taken) };
     let formed = formed.and_then(|formed| match strangers(draft, &formed) {
         faults if faults.is_empty() => Ok(formed),
         faults => Err(faults),
@@ -174,15 +160,8 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
 /// Returns blockers for instances whose authentication differs from the primary's: after the next
 /// switch, clients would be locked out, or anyone could connect.
 fn strangers(draft: &FleetPlanDraft<'_>, formed: &InitialTopology) -> Vec<String> {
-    let access = |address: &Address| {
-        draft
-            .input
-            .joining_instances
-            .get(address)?
-            .as_ref()
-            .ok()
-            .map(|found| &found.access)
-    };
+    let access =
+        |address: &Address| draft.input.joining_instances.get(address)?.as_ref().ok().map(|found| &found.access);
     let primary = formed.primary;
     let Some(wanted) = access(&primary) else {
         return Vec::new();
@@ -252,10 +231,7 @@ fn plan_settings(
     }
     draft.plan.observed.push(group.name.clone());
     applied.own = plan_group(draft, file, group, &sentinels::observing(&wanted.own), last.as_ref());
-    applied
-        .own
-        .settings
-        .retain(|setting| !settings::belongs_to_row(&settings::MODE, setting));
+    applied.own.settings.retain(|setting| !settings::belongs_to_row(&settings::MODE, setting));
 }
 
 pub(super) fn texts<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> String {

@@ -18,11 +18,7 @@ pub(super) fn check(draft: &mut FleetPlanDraft<'_>, after: &State) {
         let regions = match Regions::containing(after, home) {
             Ok(regions) => regions,
             Err(why) => {
-                draft.refuse(
-                    RefusalCode::Invalid,
-                    &[&"pools", name],
-                    vec![format!("home of pool {name}: {why}")],
-                );
+                draft.refuse(RefusalCode::Invalid, &[&"pools", name], vec![format!("home of pool {name}: {why}")]);
                 continue;
             }
         };
@@ -58,11 +54,8 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
         .partition(|group| group.members.keys().any(|member| regions.of_ip(member.ip) == home));
     let mut lines = Vec::new();
     if !may_return.is_empty() {
-        let groups_have = count_with_verb(
-            may_return.len() as u64,
-            "group",
-            ["has its primary", "have their primaries"],
-        );
+        let groups_have =
+            count_with_verb(may_return.len() as u64, "group", ["has its primary", "have their primaries"]);
         lines.push(format!(
             "Pool {name}: {groups_have} outside {home}. Applying the file moves no primaries: cfgserver region home {}",
             shell::option("--pool", name)
@@ -70,9 +63,7 @@ fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
     }
     if !cannot.is_empty() {
         let groups_have = count_with_verb(cannot.len() as u64, "group", ["has", "have"]);
-        lines.push(format!(
-            "Pool {name}: {groups_have} no instance in the home region {home}."
-        ));
+        lines.push(format!("Pool {name}: {groups_have} no instance in the home region {home}."));
     }
     lines
 }

@@ -22,11 +22,7 @@ pub fn instances_to_join<'a>(
     state: &'a State,
     request: &'a FleetRequest,
 ) -> impl Iterator<Item = (&'a Arc<Group>, Address)> {
-    let groups = request
-        .fleet
-        .groups
-        .iter()
-        .filter(|(name, _)| request.covers_group(name));
+    let groups = request.fleet.groups.iter().filter(|(name, _)| request.covers_group(name));
     let parts = desired_splits(state, request).into_iter().flat_map(|(name, split)| {
         let group = state.group_named(split.from.as_str());
         let instances = request.fleet.groups.get(&name).map(|wanted| wanted.instances.clone());
@@ -44,11 +40,7 @@ pub fn instances_to_join<'a>(
                 let is_on_its_way = known.is_some_and(|known| known.joining.contains_key(*address));
                 !group.has_address(**address) && (!is_on_its_way || request.discard_data.contains(*address))
             };
-            wanted
-                .instances
-                .iter()
-                .filter(is_new)
-                .map(move |address| (group, *address))
+            wanted.instances.iter().filter(is_new).map(move |address| (group, *address))
         });
         new.collect::<Vec<_>>()
     });
@@ -94,10 +86,7 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[Addres
             let all = group.members.keys().copied().collect();
             change(draft, group, &file, all);
         }
-        ValueVerdict::Keep => draft.keep(
-            &group.name,
-            ValueChange::new("instances", texts(&file), texts(&present)),
-        ),
+        ValueVerdict::Keep => draft.keep(&group.name, ValueChange::new("instances", texts(&file), texts(&present))),
         ValueVerdict::Apply => change(draft, group, &file, last.unwrap_or_default()),
         ValueVerdict::Conflict if knows_changes(&file, &present, last.as_ref()) => {
             change(draft, group, &file, last.unwrap_or_default());
@@ -134,20 +123,12 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
     let known = draft.state.membership(group.id);
     let before = last.iter().chain(known.iter().flat_map(|known| &known.leaving));
     let leaving = before.map(|address| group.canonical_address(*address));
-    let leaving: BTreeSet<Address> = leaving
-        .filter(|address| is_member(address) && !stays.contains(address))
-        .collect();
+    let leaving: BTreeSet<Address> = leaving.filter(|address| is_member(address) && !stays.contains(address)).collect();
     let discard: BTreeSet<Address> = draft.request.discard_data.iter().copied().collect();
     let discard: BTreeSet<Address> = discard.intersection(&joining).copied().collect();
     let data = (draft.input.data)(group);
-    let checked = check_members(
-        draft.state,
-        group,
-        (&joining, &discard),
-        &leaving,
-        draft.input.joining_instances,
-        &data,
-    );
+    let checked =
+        check_members(draft.state, group, (&joining, &discard), &leaving, draft.input.joining_instances, &data);
     match checked {
         Ok(new) => {
             draft.plan.changes.push(FleetPlanLine::ChangeInstances {
@@ -159,16 +140,10 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
             });
             draft.change.members.insert(group.name.clone(), new);
             for address in &joining {
-                let own = draft
-                    .input
-                    .joining_instances
-                    .get(address)
-                    .and_then(|found| found.as_ref().ok());
+                let own = draft.input.joining_instances.get(address).and_then(|found| found.as_ref().ok());
                 let both = own.zip(data.info.as_deref());
                 let weaker = both.map(|(own, primary)| weaker_settings((&own.info, None), (primary, None)));
-                let weaker = weaker
-                    .filter(|weaker| !weaker.is_empty())
-                    .map(|weaker| weaker.join(", "));
+                let weaker = weaker.filter(|weaker| !weaker.is_empty()).map(|weaker| weaker.join(", "));
                 let line = weaker.map(|weaker| format!("{address} {weaker}, unlike the primary of {}.", group.name));
                 draft.plan.mind.extend(line);
             }
@@ -176,10 +151,7 @@ fn change(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &BTreeSet<Address
         Err(MembershipBlockers { mut lines, with_keys }) => {
             lines.push("Correct the address or fix the instance.".to_owned());
             if let Some(address) = with_keys.first() {
-                lines.push(format!(
-                    "To delete an instance's data: {}",
-                    shell::option("--discard-data", address)
-                ));
+                lines.push(format!("To delete an instance's data: {}", shell::option("--discard-data", address)));
             }
             draft.refuse(RefusalCode::CannotJoin, &[&"groups", &group.name], lines);
         }
@@ -195,11 +167,8 @@ pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, group: &Group, file: &[
         let is_old = || (draft.input.instance)(group, **address).needs_upgrade;
         **address != group.primary && member.is_some_and(|member| !member.synced) && !is_old()
     };
-    let instance = |address: &Address, leaves| PendingInstanceChange {
-        group: group.name.clone(),
-        instance: *address,
-        leaves,
-    };
+    let instance =
+        |address: &Address, leaves| PendingInstanceChange { group: group.name.clone(), instance: *address, leaves };
     let copying = file.iter().filter(copies).map(|address| instance(address, false));
     draft.plan.unfinished.extend(copying);
     if let Some(membership) = draft.state.membership(group.id) {

@@ -45,17 +45,11 @@ impl JoinedInstance {
             other => other.as_text().filter(|missing| !missing.is_empty()).map(str::to_owned),
         };
         let parsed = parse_info(info).map_err(|error| error.to_string())?;
-        Ok(Self {
-            info: parsed,
-            text: String::from_utf8_lossy(info).into_owned(),
-            denied,
-        })
+        Ok(Self { info: parsed, text: String::from_utf8_lossy(info).into_owned(), denied })
     }
 
     fn field(&self, name: &str) -> Option<&str> {
-        self.text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        self.text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 }
 
@@ -70,25 +64,13 @@ fn is_new(state: &State, name: &PoolName, pools: &[PoolName; 2]) -> bool {
 
 /// The configuration that a pool has once the file is applied.
 fn config<'a>(state: &'a State, request: &'a FleetRequest, pool: &PoolName) -> Option<&'a PoolConfig> {
-    request
-        .fleet
-        .pools
-        .get(pool)
-        .or_else(|| Some(&state.pool(pool.as_str())?.config))
+    request.fleet.pools.get(pool).or_else(|| Some(&state.pool(pool.as_str())?.config))
 }
 
 /// Returns a group's current members together with the instances that the file lists for it.
 fn instances(state: &State, request: &FleetRequest, group: &GroupName) -> BTreeSet<Address> {
-    let listed = request
-        .fleet
-        .groups
-        .get(group)
-        .into_iter()
-        .flat_map(|group| &group.instances);
-    let members = state
-        .group_named(group.as_str())
-        .into_iter()
-        .flat_map(|group| group.members.keys());
+    let listed = request.fleet.groups.get(group).into_iter().flat_map(|group| &group.instances);
+    let members = state.group_named(group.as_str()).into_iter().flat_map(|group| group.members.keys());
     listed.chain(members).copied().collect()
 }
 
@@ -100,28 +82,17 @@ fn groups_of(config: &PoolConfig) -> BTreeSet<&GroupName> {
 pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<InstanceConnectInfo> {
     let sections = request.fleet.joined.iter();
     let new = sections.filter(|(name, pools)| is_covered(request, pools) && is_new(state, name, pools));
-    let configs = Vec::from_iter(
-        new.flat_map(|(_, pools)| pools)
-            .filter_map(|pool| config(state, request, pool)),
-    );
+    let configs = Vec::from_iter(new.flat_map(|(_, pools)| pools).filter_map(|pool| config(state, request, pool)));
     if configs.is_empty() {
         return Vec::new();
     }
     let (file, mut logins) = (FileSettings::new(state, request), Vec::new());
     for name in configs.into_iter().flat_map(groups_of) {
-        let in_file = || {
-            request
-                .fleet
-                .groups
-                .get(name)
-                .map(|group| file.config(name, &group.own))
-        };
+        let in_file = || request.fleet.groups.get(name).map(|group| file.config(name, &group.own));
         let known = state.group_named(name.as_str()).map(|group| group.config.clone());
         let config = known.or_else(in_file).unwrap_or_default();
         logins.extend(
-            instances(state, request, name)
-                .into_iter()
-                .map(|address| InstanceConnectInfo::new(address, &config)),
+            instances(state, request, name).into_iter().map(|address| InstanceConnectInfo::new(address, &config)),
         );
     }
     logins
@@ -129,38 +100,20 @@ pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<Inst
 
 /// Whether a plan is refused because a region has no keeper.
 pub fn lacks_keeper(plan: &FleetPlan) -> bool {
-    let mut refusals = plan
-        .refused
-        .iter()
-        .filter(|refusal| refusal.code == RefusalCode::CannotJoin);
+    let mut refusals = plan.refused.iter().filter(|refusal| refusal.code == RefusalCode::CannotJoin);
     refusals.any(|refusal| refusal.as_reply().contains(NO_KEEPER))
 }
 
 fn refuse(draft: &mut FleetPlanDraft<'_>, name: &PoolName, why: impl std::fmt::Display) {
-    draft.refuse(
-        RefusalCode::CannotJoin,
-        &[&"joined", name],
-        vec![format!("joined {name}: {why}")],
-    );
+    draft.refuse(RefusalCode::CannotJoin, &[&"joined", name], vec![format!("joined {name}: {why}")]);
 }
 
 /// Adds the file's `[joined]` sections to the change. `after` is the state with the rest of the
 /// change applied; only that has the regions of new groups.
 pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (state, request) = (draft.state, draft.request);
-    let mut all = after
-        .joins()
-        .pools
-        .iter()
-        .map(|(name, joined)| (name, &joined.pools))
-        .collect::<BTreeMap<_, _>>();
-    all.extend(
-        request
-            .fleet
-            .joined
-            .iter()
-            .filter(|(_, pools)| is_covered(request, pools)),
-    );
+    let mut all = after.joins().pools.iter().map(|(name, joined)| (name, &joined.pools)).collect::<BTreeMap<_, _>>();
+    all.extend(request.fleet.joined.iter().filter(|(_, pools)| is_covered(request, pools)));
     for pool in &request.fill {
         if !all.values().any(|pools| pools.contains(pool)) {
             draft.refuse(
@@ -182,19 +135,14 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
         if is_covered(request, pools) {
             let groups = sides.iter().flat_map(|(pool, _)| groups_of(&pool.config));
             let mut groups = groups.filter_map(|group| after.group_named(group.as_str()));
-            draft
-                .plan
-                .mind
-                .extend(groups.find_map(|group| events_warning(after, group)));
+            draft.plan.mind.extend(groups.find_map(|group| events_warning(after, group)));
         }
         let regions = sides.map(|(_, region)| region.to_owned());
         let known = state.joins().pools.get(name);
         if known.is_some_and(|known| known.pools == *pools && known.regions == regions) {
             continue;
         }
-        let fill = is_new(state, name, pools)
-            .then(|| check_new(draft, after, name, sides))
-            .flatten();
+        let fill = is_new(state, name, pools).then(|| check_new(draft, after, name, sides)).flatten();
         let line = FleetPlanLine::JoinPools {
             name: name.clone(),
             pools: pools.clone(),
@@ -209,28 +157,19 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
             known.map_or(0, |known| known.changed),
             Some([0, 1].map(|side| (pools[side].clone(), regions[side].clone()))),
         );
-        draft
-            .change
-            .joined
-            .insert(name.clone(), AppliedJoined { on, sides, fill });
+        draft.change.joined.insert(name.clone(), AppliedJoined { on, sides, fill });
     }
 }
 
 pub(super) fn remove(draft: &mut FleetPlanDraft<'_>, name: &PoolName, joined: &JoinedPair) {
-    let ended = AppliedJoined {
-        on: joined.changed,
-        sides: None,
-        fill: None,
-    };
+    let ended = AppliedJoined { on: joined.changed, sides: None, fill: None };
     draft.change.joined.insert(name.clone(), ended);
+    draft.plan.changes.push(FleetPlanLine::SeparatePools { name: name.clone() });
+    let [one, other] = &joined.pools;
     draft
         .plan
-        .changes
-        .push(FleetPlanLine::SeparatePools { name: name.clone() });
-    let [one, other] = &joined.pools;
-    draft.plan.mind.push(format!(
-        "Pools {one} and {other} keep their data, but no longer receive each other's writes."
-    ));
+        .mind
+        .push(format!("Pools {one} and {other} keep their data, but no longer receive each other's writes."));
 }
 
 /// Returns both pools with their regions, or all blockers. `owners` holds the groups claimed by
@@ -243,11 +182,7 @@ fn sides<'a>(
 ) -> Result<[(&'a Pool, &'a str); 2], Vec<String>> {
     let regions =
         Regions::of(state).ok_or_else(|| vec!["the fleet has no regions: define them under [regions]".to_owned()])?;
-    let find = |pool: &PoolName| {
-        state
-            .pool(pool.as_str())
-            .ok_or_else(|| vec![format!("there is no pool {pool}")])
-    };
+    let find = |pool: &PoolName| state.pool(pool.as_str()).ok_or_else(|| vec![format!("there is no pool {pool}")]);
     let (one, other) = (find(&pools[0])?, find(&pools[1])?);
     let mut reasons = Vec::from_iter(ring_fault(one, other));
     if state.pool(name.as_str()).is_some() {
@@ -261,78 +196,49 @@ fn sides<'a>(
                 pool.name
             ));
         }
-        let groups = groups_of(&pool.config)
-            .into_iter()
-            .filter_map(|group| state.group_named(group.as_str()));
+        let groups = groups_of(&pool.config).into_iter().filter_map(|group| state.group_named(group.as_str()));
         let groups = Vec::from_iter(groups.map(|group| &**group));
-        let taken = groups
-            .iter()
-            .filter_map(|group| Some((&group.name, owners.insert(&group.name, name.clone())?)));
+        let taken = groups.iter().filter_map(|group| Some((&group.name, owners.insert(&group.name, name.clone())?)));
         if let Some((group, owner)) = taken.last() {
-            reasons.push(format!(
-                "group {group} of pool {} is already in joined {owner}",
-                pool.name
-            ));
+            reasons.push(format!("group {group} of pool {} is already in joined {owner}", pool.name));
         }
         match region(state, regions, &groups) {
             Ok(region) => found[side] = region,
-            Err(why) => reasons.push(format!(
-                "all instances of pool {} must be in one region: {why}",
-                pool.name
-            )),
+            Err(why) => reasons.push(format!("all instances of pool {} must be in one region: {why}", pool.name)),
         }
         reasons.extend(groups.iter().find_map(|group| events_fault(state, group)));
     }
     if found[0] == found[1] && !found[0].is_empty() {
         reasons.push(format!("both pools are in {}", found[0]));
     }
-    if reasons.is_empty() {
-        Ok([(one, found[0]), (other, found[1])])
-    } else {
-        Err(reasons)
-    }
+    if reasons.is_empty() { Ok([(one, found[0]), (other, found[1])]) } else { Err(reasons) }
 }
 
 /// Returns why the two pools would not map each key to servers of the same name, in groups that
 /// hold the same keys.
 fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
-    let [own, others] = [one, other].map(|pool| {
-        pool.config
-            .servers
-            .iter()
-            .map(|server| (&server.name, server))
-            .collect::<BTreeMap<_, _>>()
-    });
+    let [own, others] = [one, other]
+        .map(|pool| pool.config.servers.iter().map(|server| (&server.name, server)).collect::<BTreeMap<_, _>>());
     let names = format!("pools {} and {}", one.name, other.name);
     if one.config.rules != other.config.rules {
         return Some(format!("{names} differ in hash, distribution or hash-tag"));
     }
-    let alone = own
-        .keys()
-        .chain(others.keys())
-        .filter(|name| own.contains_key(*name) != others.contains_key(*name));
+    let alone = own.keys().chain(others.keys()).filter(|name| own.contains_key(*name) != others.contains_key(*name));
     let alone = abbreviate_names(alone.map(ToString::to_string));
     if !alone.is_empty() {
-        return Some(format!(
-            "{names} must have the same server names, but only one has {alone}"
-        ));
+        return Some(format!("{names} must have the same server names, but only one has {alone}"));
     }
     let pairs = || own.values().zip(others.values());
     if one.config.parts != other.config.parts || pairs().any(|(own, other)| own.weight != other.weight) {
         return Some(format!("the servers of {names} differ in weights or parts"));
     }
     let groups = BTreeSet::from_iter(pairs().map(|(own, other)| (&own.group, &other.group)));
-    let are_paired = [one, other]
-        .iter()
-        .all(|pool| groups_of(&pool.config).len() == groups.len());
+    let are_paired = [one, other].iter().all(|pool| groups_of(&pool.config).len() == groups.len());
     (!are_paired).then(|| format!("servers that share a group in one of {names} must do so in both"))
 }
 
 fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<&'a str, String> {
-    let joining = groups
-        .iter()
-        .filter_map(|group| state.membership(group.id))
-        .flat_map(|known| known.joining.keys());
+    let joining = groups.iter().filter_map(|group| state.membership(group.id)).flat_map(|known| known.joining.keys());
     let mut all = groups.iter().flat_map(|group| group.members.keys()).chain(joining);
     let first = all.next().ok_or("the pool has no instances")?;
     let region = regions.of_ip(first.ip);
@@ -373,14 +279,9 @@ fn check_new(
     for (side, (pool, region)) in sides.into_iter().enumerate() {
         let is_there = |keeper: &Address| Regions::of(after).is_some_and(|regions| regions.of_ip(keeper.ip) == region);
         if !around.keepers.iter().any(is_there) {
-            reasons.push(format!(
-                "{NO_KEEPER} {region}: start one there (cfgserver keeper --help)"
-            ));
+            reasons.push(format!("{NO_KEEPER} {region}: start one there (cfgserver keeper --help)"));
         }
-        for address in groups_of(&pool.config)
-            .into_iter()
-            .flat_map(|group| instances(state, request, group))
-        {
+        for address in groups_of(&pool.config).into_iter().flat_map(|group| instances(state, request, group)) {
             match around.joined.get(&address) {
                 Some(Ok(instance)) => seen[side].push((address, instance)),
                 Some(Err(why)) => reasons.push(format!("{address} cannot be queried: {why}")),
@@ -391,21 +292,14 @@ fn check_new(
     let all = || seen.iter().flatten();
     let old = all().find(|(_, its)| !its.info.release.has_functions());
     reasons.extend(old.map(|(address, its)| {
-        format!(
-            "{address} runs {}, but joined pools require Redis 7.0 or later",
-            its.info.release.label()
-        )
+        format!("{address} runs {}, but joined pools require Redis 7.0 or later", its.info.release.label())
     }));
-    let denied = all()
-        .filter(|_| old.is_none())
-        .find_map(|(address, its)| Some((address, its.denied.as_ref()?)));
+    let denied = all().filter(|_| old.is_none()).find_map(|(address, its)| Some((address, its.denied.as_ref()?)));
     reasons.extend(denied.map(|(address, denied)| {
         format!("the user at {address} is not allowed to run {denied}: it needs ~* &* +@all")
     }));
     reasons.extend(release_fault(draft, sides));
-    let has_keys = seen
-        .each_ref()
-        .map(|seen| seen.iter().any(|(_, its)| its.info.keys > 0));
+    let has_keys = seen.each_ref().map(|seen| seen.iter().any(|(_, its)| its.info.keys > 0));
     let named = sides.map(|(pool, _)| request.fill.contains(&pool.name));
     let [one, other] = sides.map(|(pool, _)| &pool.name);
     let fill = match (named, has_keys) {
@@ -437,13 +331,7 @@ fn release_fault(draft: &FleetPlanDraft<'_>, sides: [(&Pool, &str); 2]) -> Optio
         let all = instances(draft.state, draft.request, &server.group).into_iter();
         Vec::from_iter(all.filter_map(|address| Some(&draft.input.joined.get(&address)?.as_ref().ok()?.info.release)))
     };
-    let twins = sides[1]
-        .0
-        .config
-        .servers
-        .iter()
-        .map(|server| (&server.name, server))
-        .collect::<BTreeMap<_, _>>();
+    let twins = sides[1].0.config.servers.iter().map(|server| (&server.name, server)).collect::<BTreeMap<_, _>>();
     sides[0].0.config.servers.iter().find_map(|server| {
         let (own, others) = (releases(server), releases(twins.get(&server.name)?));
         let mut across = own.iter().flat_map(|one| others.iter().map(move |other| (one, other)));
@@ -469,12 +357,8 @@ fn warnings(
         shell::operand_with(&sides[fill.map_or(0, |fill| 1 - fill)].0.name, "--check")
     )];
     let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
-        let which = abbreviate_names(
-            seen.iter()
-                .flatten()
-                .filter(|(_, its)| is(its))
-                .map(|(address, _)| address.to_string()),
-        );
+        let which =
+            abbreviate_names(seen.iter().flatten().filter(|(_, its)| is(its)).map(|(address, _)| address.to_string()));
         lines.extend((!which.is_empty()).then(|| format!("{which}: {text}")));
     };
     warn(
@@ -485,21 +369,14 @@ fn warnings(
         &|its| its.info.release.replicates_increments_of_expiring_fields_as_values(),
         "in a hash with field TTLs, Valkey replicates the result of HINCRBY, so the regions' increments do not add up.",
     );
-    let limit = |its: &JoinedInstance| {
-        Some(its.info.memory.limit)
-            .filter(|limit| *limit > 0)
-            .unwrap_or(u64::MAX)
-    };
+    let limit = |its: &JoinedInstance| Some(its.info.memory.limit).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
     let largest = seen.iter().flatten().map(|(_, its)| limit(its)).max().unwrap_or(0);
     warn(
         &|its| its.info.memory.evicts && limit(its) < largest / 10 * 9,
         "maxmemory is lower than elsewhere. A DEL of a key that only this region has evicted does not reach the other one.",
     );
     let has_others = |its: &JoinedInstance| keys_per_database(&its.text).into_keys().any(|database| database != 0);
-    warn(
-        &has_others,
-        "keys in databases other than 0 are not replicated to the other region.",
-    );
+    warn(&has_others, "keys in databases other than 0 are not replicated to the other region.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);
     warn(
@@ -511,10 +388,7 @@ fn warnings(
             seen[side].iter().map(|(_, its)| of(&its.info)).max().unwrap_or(0)
         };
         let (pool, needed) = (&sides[fill].0.name, most(1 - fill, |info| info.memory.used));
-        let limits = seen[fill]
-            .iter()
-            .map(|(_, its)| its.info.memory.limit)
-            .filter(|limit| *limit > 0);
+        let limits = seen[fill].iter().map(|(_, its)| its.info.memory.limit).filter(|limit| *limit > 0);
         let short = limits.min().filter(|limit| *limit < needed).map(data_size);
         lines.extend(short.map(|limit| {
             format!(

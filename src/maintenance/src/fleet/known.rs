@@ -43,10 +43,7 @@ impl KnownFleet {
             Some((group.name.clone(), FleetGroup { instances, hosts, own }))
         });
         // Only `apply` changes pools and inherited settings, so their live values are also the last applied ones.
-        let applied = file.map(|_| Fleet {
-            groups: groups.collect(),
-            ..present.clone()
-        });
+        let applied = file.map(|_| Fleet { groups: groups.collect(), ..present.clone() });
         Self {
             present,
             applied,
@@ -101,11 +98,7 @@ impl KnownFleet {
                 let present = std::mem::take(&mut cluster.settings).into();
                 cluster.settings = with_secrets_of(&in_file.unwrap_or_default().into(), present).settings;
             }
-            for (name, own) in file
-                .pool_settings
-                .iter()
-                .filter(|(name, _)| present.pools.contains_key(*name))
-            {
+            for (name, own) in file.pool_settings.iter().filter(|(name, _)| present.pools.contains_key(*name)) {
                 let known = wanted.pool_settings.remove(name).unwrap_or_default();
                 let merged = with_secrets_of(own, known);
                 if !merged.is_empty() {
@@ -194,9 +187,7 @@ fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'
     };
     let pools = fleet.pool_settings.keys().filter(serves);
     let pools = pools.filter_map(move |name| fleet.pool_settings.get(name));
-    std::iter::once(&fleet.defaults)
-        .chain(pools)
-        .map(|own| own.settings.as_slice())
+    std::iter::once(&fleet.defaults).chain(pools).map(|own| own.settings.as_slice())
 }
 
 /// Returns the current instances in file order. New ones take the positions of those that are gone.
@@ -256,24 +247,14 @@ mod tests {
         let present = fleet(&[b, c], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)]);
         let known_fleet = known(&present, Some(&applied));
         let taken = known_fleet.desired_state(&applied);
-        assert_eq!(
-            taken,
-            fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)])
-        );
+        assert_eq!(taken, fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)]));
         assert!(!known_fleet.has_edits(&applied));
 
         let edited = fleet(&[a, b], &[Setting::DownAfterMs(3_000), Setting::ParallelSyncs(2)]);
         let taken = known_fleet.desired_state(&edited);
-        assert_eq!(
-            taken,
-            fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(2)])
-        );
+        assert_eq!(taken, fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(2)]));
         assert!(known_fleet.has_edits(&edited));
-        assert_eq!(
-            known_fleet.desired_state(&taken),
-            taken,
-            "a second time changes nothing"
-        );
+        assert_eq!(known_fleet.desired_state(&taken), taken, "a second time changes nothing");
     }
 
     #[test]

@@ -32,10 +32,7 @@ pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
         return;
     };
     if revision > draft.plan.revision {
-        let line = format!(
-            "revision {revision} does not exist yet: the current revision is {}",
-            draft.plan.revision
-        );
+        let line = format!("revision {revision} does not exist yet: the current revision is {}", draft.plan.revision);
         return draft.refuse(RefusalCode::Conflict, &[], vec![line]);
     }
     let touched = draft.change.pools.iter().filter(|(_, pool)| pool.on > revision);
@@ -46,19 +43,13 @@ pub(super) fn check_revision(draft: &mut FleetPlanDraft<'_>) {
     changed.extend(removed.map(|(name, _)| format!("group {name}")));
     let members = draft.change.members.iter().filter(|(_, new)| new.on > revision);
     changed.extend(members.map(|(name, _)| format!("group {name}")));
-    let clusters = draft
-        .change
-        .redis_clusters
-        .iter()
-        .filter(|(_, cluster)| cluster.on > revision);
+    let clusters = draft.change.redis_clusters.iter().filter(|(_, cluster)| cluster.on > revision);
     changed.extend(clusters.map(|(name, _)| format!("redis cluster {name}")));
     let joined = draft.change.joined.iter().filter(|(_, joined)| joined.on > revision);
     changed.extend(joined.map(|(name, _)| format!("joined {name}")));
     let passed_on = passed_on(draft);
     let history = draft.state.history();
-    let inherited = passed_on
-        .iter()
-        .filter(|(kind, name)| history.has_changed_since(revision, *kind, name));
+    let inherited = passed_on.iter().filter(|(kind, name)| history.has_changed_since(revision, *kind, name));
     changed.extend(inherited.map(|(kind, name)| match kind {
         ObjectKind::Defaults => "the defaults".to_owned(),
         _ => format!("the settings of pool {name}"),

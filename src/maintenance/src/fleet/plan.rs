@@ -321,11 +321,7 @@ impl FleetPlanDraft<'_> {
             let why = why.filter(|why| !why.is_empty()).map(|why| format!("{why:?}"));
             by.into_iter().chain([when]).chain(why).collect::<Vec<_>>().join(", ")
         });
-        self.plan.kept.push(KeptDrift {
-            of: group.to_string(),
-            value,
-            author: author.unwrap_or_default(),
-        });
+        self.plan.kept.push(KeptDrift { of: group.to_string(), value, author: author.unwrap_or_default() });
     }
 
     /// Whether a group exists already or is in the file, even if its creation is blocked.
@@ -442,10 +438,7 @@ fn plan_file(draft: &mut FleetPlanDraft<'_>) {
     if draft.request.is_partial() {
         // Record only the splits that this apply starts, so that a later apply can tell if an operator cancelled them.
         let last = last.filter(|_| !draft.change.splits.is_empty());
-        draft.change.file = last.map(|last| AppliedFile {
-            splits: cancelled::begun(draft, &last),
-            ..last
-        });
+        draft.change.file = last.map(|last| AppliedFile { splits: cancelled::begun(draft, &last), ..last });
         return;
     }
     let last = last.unwrap_or_default();

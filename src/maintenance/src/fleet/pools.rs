@@ -55,16 +55,8 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &PoolName, wanted: &PoolCon
         let known = draft.state.groups_by_name().map(|group| group.name.as_str());
         let meant = closest(server.group.as_str(), known).map(|meant| format!("; did you mean {meant}?"));
         let lines = vec![
-            format!(
-                "server {}: there is no group {}{}",
-                server.name,
-                server.group,
-                meant.unwrap_or_default()
-            ),
-            format!(
-                "A new group needs instances: [groups.{}], instances = [...]",
-                server.group
-            ),
+            format!("server {}: there is no group {}{}", server.name, server.group, meant.unwrap_or_default()),
+            format!("A new group needs instances: [groups.{}], instances = [...]", server.group),
         ];
         draft.refuse(RefusalCode::UnknownGroup, &[&"pools", name, &server.name], lines);
     }
@@ -93,16 +85,10 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     // Show the differences with the groups that the servers will have after pending splits.
     let mut values = pools::differences(&pool.desired_config(), wanted);
     if values.is_empty() && !outrunning.is_empty() {
-        values.push(ValueChange::new(
-            "ring",
-            "the proxies' ring".to_owned(),
-            "the file's ring".to_owned(),
-        ));
+        values.push(ValueChange::new("ring", "the proxies' ring".to_owned(), "the file's ring".to_owned()));
     }
     let (old, new) = (present.ring(), config.ring());
-    let share = ring::moved_fraction(old, new, |one, other| {
-        present.servers[one].group == config.servers[other].group
-    });
+    let share = ring::moved_fraction(old, new, |one, other| present.servers[one].group == config.servers[other].group);
     let tags_differ = present.rules.hash_tag != config.rules.hash_tag;
     if (tags_differ || !share.is_zero()) && !allowed {
         return refuse_moves(draft, pool, &config, share);
@@ -112,11 +98,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
         (_, true) => format!("{share}, and those with a hash tag"),
         _ => share.to_string(),
     };
-    draft.plan.changes.push(FleetPlanLine::ChangePool {
-        pool: pool.name.clone(),
-        values,
-        keys,
-    });
+    draft.plan.changes.push(FleetPlanLine::ChangePool { pool: pool.name.clone(), values, keys });
     put(draft, &pool.name, pool.changed, config);
 }
 
@@ -144,10 +126,7 @@ fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfi
             Fork::Netease => "Name each server after its group, without a weight.",
             Fork::Bdrp => "Behind BDRP, only a pool with slot or modula, or names that share a group, can be split.",
         };
-        return Some(vec![
-            format!("proxy {proxy} could not load pool {pool}: {why}."),
-            advice.to_owned(),
-        ]);
+        return Some(vec![format!("proxy {proxy} could not load pool {pool}: {why}."), advice.to_owned()]);
     }
     None
 }
@@ -164,10 +143,7 @@ fn refuse_older(draft: &mut FleetPlanDraft<'_>, pool: &Pool, proxies: &[String])
         format!(
             "proxy {first}{more} {verb} a newer ring for pool {name} than the backup that the cluster was restored from."
         ),
-        format!(
-            "If this file is current and has that ring: {}",
-            shell::option("--allow-key-moves", name)
-        ),
+        format!("If this file is current and has that ring: {}", shell::option("--allow-key-moves", name)),
     ];
     draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines);
 }
@@ -189,12 +165,7 @@ struct KeyMoveCause {
 
 impl KeyMoveCause {
     fn singular(subject: &str, server: Option<&ServerName>, advice: &'static str) -> Self {
-        Self {
-            subject: subject.to_owned(),
-            verb: "moves",
-            server: server.cloned(),
-            advice,
-        }
+        Self { subject: subject.to_owned(), verb: "moves", server: server.cloned(), advice }
     }
 
     /// A change of these servers, if there are any. `{}` stands for the name in `one`, and for the count in `several`.
@@ -214,9 +185,7 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
     let (old, new) = (by_name(before), by_name(after));
     let added: Vec<&ServerName> = new.keys().filter(|name| !old.contains_key(*name)).copied().collect();
     let removed: Vec<&ServerName> = old.keys().filter(|name| !new.contains_key(*name)).copied().collect();
-    let both = old
-        .iter()
-        .filter_map(|(name, server)| Some((*name, *server, *new.get(name)?)));
+    let both = old.iter().filter_map(|(name, server)| Some((*name, *server, *new.get(name)?)));
     let both: Vec<(&ServerName, &PoolServer, &PoolServer)> = both.collect();
     let other = |differ: fn(&PoolServer, &PoolServer) -> bool| -> Vec<&ServerName> {
         let servers = both.iter().filter(|(_, old, new)| differ(old, new));
@@ -246,40 +215,23 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> KeyMoveCause {
         let servers = KeyMoveCause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
         Some(KeyMoveCause::singular(&format!("removing {servers}"), None, REPLACE))
     };
-    KeyMoveCause::of_servers(
-        &regrouped,
-        "changing the group of server {}",
-        "new groups for {} servers",
-        MOVE,
-    )
-    .or_else(|| KeyMoveCause::of_servers(&added, "a new server", "{} new servers", LARGER))
-    .or_else(removal)
-    .or_else(|| {
-        KeyMoveCause::of_servers(
-            &weighed,
-            "changing the weight of server {}",
-            "new weights for {} servers",
-            LARGER,
-        )
-    })
-    .unwrap_or_else(|| KeyMoveCause::singular("this change", None, LARGER))
+    KeyMoveCause::of_servers(&regrouped, "changing the group of server {}", "new groups for {} servers", MOVE)
+        .or_else(|| KeyMoveCause::of_servers(&added, "a new server", "{} new servers", LARGER))
+        .or_else(removal)
+        .or_else(|| {
+            KeyMoveCause::of_servers(&weighed, "changing the weight of server {}", "new weights for {} servers", LARGER)
+        })
+        .unwrap_or_else(|| KeyMoveCause::singular("this change", None, LARGER))
 }
 
 fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig, share: KeyFraction) {
-    let KeyMoveCause {
-        subject,
-        verb,
-        server,
-        advice,
-    } = cause(&pool.config, config);
+    let KeyMoveCause { subject, verb, server, advice } = cause(&pool.config, config);
     let name = &pool.name;
     let share_text = match share.is_zero() {
         true => "the keys that have a hash tag".to_owned(),
         false => format!("{share} of its keys"),
     };
-    let mut lines = vec![format!(
-        "{subject} in pool {name} {verb} {share_text} to a server that does not have them."
-    )];
+    let mut lines = vec![format!("{subject} in pool {name} {verb} {share_text} to a server that does not have them.")];
     if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_zero()) {
         lines.push(format!(
             "Clients would find about {} keys missing. While proxies restart, some use the old ring and some the new one.",
@@ -291,10 +243,7 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
         "To add servers to the pool and move their keys with them: cfgserver split {}",
         shell::operand(name)
     ));
-    lines.push(format!(
-        "If losing the keys is acceptable (a cache): {}",
-        shell::option("--allow-key-moves", name)
-    ));
+    lines.push(format!("If losing the keys is acceptable (a cache): {}", shell::option("--allow-key-moves", name)));
     match server {
         Some(server) => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name, &server], lines),
         None => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines),
@@ -305,11 +254,7 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
 fn keys_of(draft: &FleetPlanDraft<'_>, config: &PoolConfig) -> Option<u64> {
     let groups: BTreeSet<&GroupName> = config.servers.iter().map(|server| &server.group).collect();
     let keys = |group: &GroupName| (draft.input.keys)(draft.state.group_named(group.as_str())?);
-    groups
-        .into_iter()
-        .map(keys)
-        .sum::<Option<u64>>()
-        .filter(|keys| *keys > 0)
+    groups.into_iter().map(keys).sum::<Option<u64>>().filter(|keys| *keys > 0)
 }
 
 /// Formats a share, such as `1.9 of 230 million` or `19 of 230`.
@@ -320,12 +265,7 @@ fn out_of(some: u128, all: u64) -> String {
         return format!("{some} of {all}");
     }
     let tenths = (some * 10 + MILLION / 2) / MILLION;
-    format!(
-        "{}.{} of {} million",
-        tenths / 10,
-        tenths % 10,
-        (all + MILLION / 2) / MILLION
-    )
+    format!("{}.{} of {} million", tenths / 10, tenths % 10, (all + MILLION / 2) / MILLION)
 }
 
 #[cfg(test)]

@@ -8,9 +8,7 @@ use super::may_be_in_file;
 
 /// Returns the live fleet in the form of a fleet file. Passwords are left out.
 pub fn current_fleet(state: &State) -> Fleet {
-    let pools = state
-        .pools()
-        .map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
+    let pools = state.pools().map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
     let groups = state.groups().map(|group| (group.name.clone(), group_of(state, group)));
     let clusters = state.redis_clusters().map(|cluster| {
         let mut config = cluster.current_config();
@@ -33,12 +31,7 @@ pub fn current_fleet(state: &State) -> Fleet {
             .collect(),
         groups: groups.collect(),
         redis_clusters: clusters.collect(),
-        joined: state
-            .joins()
-            .pools
-            .iter()
-            .map(|(name, joined)| (name.clone(), joined.pools.clone()))
-            .collect(),
+        joined: state.joins().pools.iter().map(|(name, joined)| (name.clone(), joined.pools.clone())).collect(),
     }
 }
 
@@ -65,25 +58,15 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
         }
         Some(_) => settings::all(&config).into_iter().filter(is_own).collect(),
     };
-    if !settings
-        .iter()
-        .any(|setting| settings::belongs_to_row(&settings::QUORUM, setting))
-        && !has_quorum
-    {
+    if !settings.iter().any(|setting| settings::belongs_to_row(&settings::QUORUM, setting)) && !has_quorum {
         // Export the quorum explicitly: a group created from this file would otherwise get a majority quorum.
         settings.insert(0, Setting::Quorum(config.quorum));
     }
-    let own = without_secrets(SettingOverrides {
-        settings,
-        redis: group.own.redis.clone(),
-    });
+    let own = without_secrets(SettingOverrides { settings, redis: group.own.redis.clone() });
     let as_written = |address: Address| {
         let host = match last.filter(|last| last.instances.contains(&address)) {
             Some(last) => last.hosts.get(&address),
-            None => group
-                .hosts
-                .get(&address)
-                .filter(|_| state.header().shared.resolve_hostnames),
+            None => group.hosts.get(&address).filter(|_| state.header().shared.resolve_hostnames),
         };
         let host = host.cloned();
         Endpoint { address, host }

@@ -25,21 +25,10 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     // Prune only groups that an `apply` has recorded, never those that were only created by commands.
     let unlisted = |group: &&Arc<Group>| state.applied(group.id).is_some() && !listed.contains(&group.name);
     let groups: Vec<_> = state.groups_by_name().filter(unlisted).collect();
-    let pools: Vec<_> = state
-        .pools()
-        .filter(|pool| !fleet.pools.contains_key(&pool.name))
-        .collect();
+    let pools: Vec<_> = state.pools().filter(|pool| !fleet.pools.contains_key(&pool.name)).collect();
     let clusters = state.redis_clusters();
-    let clusters: Vec<_> = clusters
-        .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name))
-        .collect();
-    let sections = Vec::from_iter(
-        state
-            .joins()
-            .pools
-            .iter()
-            .filter(|(name, _)| !fleet.joined.contains_key(*name)),
-    );
+    let clusters: Vec<_> = clusters.filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name)).collect();
+    let sections = Vec::from_iter(state.joins().pools.iter().filter(|(name, _)| !fleet.joined.contains_key(*name)));
     let count = (groups.len() + pools.len() + clusters.len() + sections.len()) as u64;
     match request.prune {
         None => {
@@ -50,36 +39,24 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
             draft.plan.unlisted = names.chain(clusters).chain(sections).collect();
         }
         Some(wanted) if wanted != count => {
-            let others = [
-                (pools.len(), "pool"),
-                (clusters.len(), "Redis Cluster"),
-                (sections.len(), "[joined] section"),
-            ]
-            .into_iter();
+            let others =
+                [(pools.len(), "pool"), (clusters.len(), "Redis Cluster"), (sections.len(), "[joined] section")]
+                    .into_iter();
             let others = others.filter(|(number, _)| *number > 0);
-            let pools: String = others
-                .map(|(number, noun)| text::count(number as u64, noun) + " and ")
-                .collect();
+            let pools: String = others.map(|(number, noun)| text::count(number as u64, noun) + " and ").collect();
             let (some, all) = (groups.len(), text::count(state.group_count() as u64, "group"));
             let line = format!("--prune would remove {pools}{some} of {all}. If this is intended: --prune {count}");
             draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         Some(_) => {
-            clusters
-                .iter()
-                .for_each(|cluster| redis_clusters::remove(draft, cluster));
+            clusters.iter().for_each(|cluster| redis_clusters::remove(draft, cluster));
             for (name, section) in sections {
                 joined::remove(draft, name, section);
             }
             for pool in pools {
-                let change = PoolChange {
-                    on: pool.changed,
-                    config: None,
-                };
+                let change = PoolChange { on: pool.changed, config: None };
                 draft.change.pools.insert(pool.name.clone(), change);
-                draft.plan.changes.push(FleetPlanLine::RemovePool {
-                    pool: pool.name.clone(),
-                });
+                draft.plan.changes.push(FleetPlanLine::RemovePool { pool: pool.name.clone() });
             }
             for group in groups {
                 draft.change.removed.insert(group.name.clone(), group.created);

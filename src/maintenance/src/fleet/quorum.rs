@@ -28,11 +28,7 @@ pub(super) fn restore_majority(draft: &mut FleetPlanDraft<'_>, after: &State) ->
     for group in after.groups().filter(has_lost) {
         let on = state.group(group.id).map_or(0, |before| before.own.changed);
         let change = draft.change.settings.entry(group.name.clone());
-        let change = change.or_insert_with(|| OwnSettingsChange {
-            on,
-            settings: Vec::new(),
-            redis: None,
-        });
+        let change = change.or_insert_with(|| OwnSettingsChange { on, settings: Vec::new(), redis: None });
         // Mark the quorum as inherited again, so that a default that is set later still applies to the group.
         let inherited = Setting::Inherit(QUORUM.name.into());
         change.settings.extend([Setting::Quorum(quorum), inherited]);

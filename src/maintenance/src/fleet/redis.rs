@@ -63,10 +63,7 @@ pub fn settings_to_query(state: &State, request: &FleetRequest) -> DesiredSettin
     let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
     let own = fleet.groups.values().map(|group| &group.own);
     let mut asked: DesiredSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
-    let present = state
-        .defaults()
-        .into_iter()
-        .chain(state.pools().map(|pool| pool.own.as_ref()));
+    let present = state.defaults().into_iter().chain(state.pools().map(|pool| pool.own.as_ref()));
     asked.extend(present.flat_map(|own| own.redis.clone()));
     asked.extend(state.groups().flat_map(|group| group.own.redis.clone()));
     with_decisive_settings(asked)
@@ -91,9 +88,7 @@ pub(super) fn abnormal(
 ) -> Option<String> {
     match check(name, value) {
         Ok(normal) if normal.0 == name && normal.1 == value => None,
-        Ok((name, value)) => Some(format!(
-            "Redis settings must be sent in normalized form: {name} {value}"
-        )),
+        Ok((name, value)) => Some(format!("Redis settings must be sent in normalized form: {name} {value}")),
         Err(fault) => Some(fault),
     }
 }
@@ -103,14 +98,8 @@ pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let named = |of: &str, name: &str| vec![of.to_owned(), name.to_owned()];
     let defaults = std::iter::once((vec!["defaults".to_owned()], &fleet.defaults));
-    let pools = fleet
-        .pool_settings
-        .iter()
-        .map(|(name, own)| (named("pools", name.as_str()), own));
-    let groups = fleet
-        .groups
-        .iter()
-        .map(|(name, group)| (named("groups", name.as_str()), &group.own));
+    let pools = fleet.pool_settings.iter().map(|(name, own)| (named("pools", name.as_str()), own));
+    let groups = fleet.groups.iter().map(|(name, group)| (named("groups", name.as_str()), &group.own));
     let all: Vec<(Vec<String>, &SettingOverrides)> = defaults.chain(pools).chain(groups).collect();
     for (place, own) in all {
         for (name, value) in &own.redis {
@@ -163,12 +152,8 @@ fn note_changes(
         let Some((_, source)) = wanted.get(one.setting.name) else {
             continue;
         };
-        let row = changing
-            .entry((source.clone(), one.setting.name, one.desired))
-            .or_default();
-        *row.from
-            .entry(one.setting.kind.display_value(&one.current))
-            .or_default() += 1;
+        let row = changing.entry((source.clone(), one.setting.name, one.desired)).or_default();
+        *row.from.entry(one.setting.kind.display_value(&one.current)).or_default() += 1;
         row.groups.insert(group.name.clone());
     }
 }
@@ -209,10 +194,8 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let mut sent = BTreeSet::new();
     for group in after.groups_by_name().filter(|group| is_selected(after, &only, group)) {
         let wanted = after.desired_redis_settings(group);
-        let values: DesiredSettings = wanted
-            .iter()
-            .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
-            .collect();
+        let values: DesiredSettings =
+            wanted.iter().map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned())).collect();
         let Some(before) = draft.state.group(group.id) else {
             // A new group's current disruptions are unknown, so warn of all that its desired settings would cause.
             let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();
@@ -281,11 +264,8 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>, after: &State) {
     // Keep an open rollout that covers the same work: a new one would make the canary group soak again.
     let open = draft.state.rollout().filter(|rollout| rollout.is_open());
     let goes_on = !is_changed && open.is_some_and(|open| open.wanted.only.is_empty() || open.wanted.only == only);
-    draft.change.rollout = (has_work && !goes_on).then_some(RolloutOptions {
-        soak_ms: draft.request.soak_ms,
-        only,
-        unsure: sent,
-    });
+    draft.change.rollout =
+        (has_work && !goes_on).then_some(RolloutOptions { soak_ms: draft.request.soak_ms, only, unsure: sent });
 }
 
 /// Adds the changing nodes and spares of a Redis Cluster to the plan. Returns whether there are any.
@@ -296,19 +276,13 @@ fn describe_cluster(
     sent: &mut BTreeSet<String>,
 ) -> bool {
     let (state, values) = (draft.state, &cluster.config.redis);
-    let before = state
-        .redis_cluster(cluster.name.as_str())
-        .map(|before| &before.config.redis);
+    let before = state.redis_cluster(cluster.name.as_str()).map(|before| &before.config.redis);
     let is_new = |name: &&String| before.and_then(|before| before.get(*name)) != values.get(*name);
     let new = BTreeSet::from_iter(values.keys().filter(is_new).cloned());
     let mut changing = BTreeMap::<&str, SettingImpact>::new();
     for shard in RolloutTarget::of_cluster(cluster) {
         for address in shard.instances() {
-            minded.unsaved += u64::from(
-                state
-                    .rollout()
-                    .is_some_and(|rollout| rollout.unsaved.contains(&address)),
-            );
+            minded.unsaved += u64::from(state.rollout().is_some_and(|rollout| rollout.unsaved.contains(&address)));
             let Some(facts) = draft.input.cluster_nodes.get(&address) else {
                 continue;
             };
@@ -328,12 +302,7 @@ fn describe_cluster(
             }
             for one in differences {
                 let from = one.setting.kind.display_value(&one.current);
-                *changing
-                    .entry(one.setting.name)
-                    .or_default()
-                    .from
-                    .entry(from)
-                    .or_default() += 1;
+                *changing.entry(one.setting.name).or_default().from.entry(from).or_default() += 1;
             }
         }
     }
@@ -347,12 +316,7 @@ fn describe_cluster(
     // List each setting once: drop it from the Redis Cluster's line if it gets a line with an instance count.
     draft.plan.changes.retain_mut(|line| match line {
         FleetPlanLine::ChangeRedisCluster { name, values } if *name == cluster.name && !values.is_empty() => {
-            values.retain(|value| {
-                value
-                    .name
-                    .strip_prefix("redis.")
-                    .is_none_or(|name| !changing.contains_key(name))
-            });
+            values.retain(|value| value.name.strip_prefix("redis.").is_none_or(|name| !changing.contains_key(name)));
             !values.is_empty()
         }
         _ => true,
@@ -396,10 +360,7 @@ fn put(
         keepers(after, source, setting, to)
     );
     let of = source.to_string();
-    draft
-        .plan
-        .changes
-        .push(FleetPlanLine::ChangeSetting { of, value, note });
+    draft.plan.changes.push(FleetPlanLine::ChangeSetting { of, value, note });
 }
 
 /// Describes the instances that get a different value from another level.
@@ -430,10 +391,7 @@ fn keepers(after: &State, of: &SettingSource, setting: &RedisSetting, to: &str) 
         _ => "their own values".to_owned(),
     };
     let verb = if number == 1 { "keeps" } else { "keep" };
-    format!(
-        "; {number} {verb} {value} (set in {})",
-        abbreviate_names(names.into_iter())
-    )
+    format!("; {number} {verb} {value} (set in {})", abbreviate_names(names.into_iter()))
 }
 
 impl RolloutWarnings {
@@ -472,13 +430,7 @@ impl RolloutWarnings {
         if !changed.any(|setting| setting.effect == SettingSideEffect::DeletesKeys) {
             return;
         }
-        let then = |name: &str| {
-            wanted
-                .get(name)
-                .map(String::as_str)
-                .or(seen.value(name))
-                .unwrap_or_default()
-        };
+        let then = |name: &str| wanted.get(name).map(String::as_str).or(seen.value(name)).unwrap_or_default();
         let limit = then("maxmemory").parse().unwrap_or(limit);
         if limit == 0 || used / FULL_PERCENT < limit / 100 {
             return;
@@ -505,17 +457,11 @@ impl RolloutWarnings {
             )
         };
         if self.deleting > 0 {
-            let line = format!(
-                "{}: keys will be evicted as soon as this is set.",
-                use_much(self.deleting)
-            );
+            let line = format!("{}: keys will be evicted as soon as this is set.", use_much(self.deleting));
             mind.push(line);
         }
         if self.refusing > 0 {
-            let line = format!(
-                "{}: writes will be refused once it is reached.",
-                use_much(self.refusing)
-            );
+            let line = format!("{}: writes will be refused once it is reached.", use_much(self.refusing));
             mind.push(line);
         }
         if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {
@@ -530,9 +476,7 @@ impl RolloutWarnings {
         }
         if let Some(first) = self.silent.first() {
             let instances_do = count_with_verb(self.silent.len() as u64, "instance", ["does", "do"]);
-            mind.push(format!(
-                "{instances_do} not reply to CONFIG GET, such as {first}: see cfgserver redis-config."
-            ));
+            mind.push(format!("{instances_do} not reply to CONFIG GET, such as {first}: see cfgserver redis-config."));
         }
         if self.unsaved > 0 {
             mind.push(format!(

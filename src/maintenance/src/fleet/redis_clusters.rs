@@ -47,9 +47,7 @@ pub fn seeds_to_query<'a>(
         let known = state.redis_cluster(name.as_str());
         request.overwrite || known.is_none_or(|known| known.config != *wanted || known.is_unconfirmed())
     });
-    asked
-        .map(|(name, wanted)| (name, wanted.clone(), config(request, &wanted)))
-        .collect()
+    asked.map(|(name, wanted)| (name, wanted.clone(), config(request, &wanted))).collect()
 }
 
 fn config(request: &FleetRequest, wanted: &RedisClusterConfig) -> GroupConfig {
@@ -73,13 +71,7 @@ fn wanted<'a, 'b>(
         let kept = secrets.filter(|secret| settings::row(secret).is_secret && !has_any);
         let mut all: Vec<_> = wanted.settings.iter().chain(kept).cloned().collect();
         all.sort_by_key(|setting| settings::row(setting).name);
-        (
-            name,
-            RedisClusterConfig {
-                settings: all,
-                ..wanted.clone()
-            },
-        )
+        (name, RedisClusterConfig { settings: all, ..wanted.clone() })
     })
 }
 
@@ -122,10 +114,7 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
     let (shape, founds) = (seen.cluster.config.shape, *goal == SlotGoal::Found);
     if !planned.refused.is_empty() {
         let option = if shape.shards.is_some() { "shards" } else { "replicas" };
-        let lines = planned
-            .refused
-            .iter()
-            .map(|why| format!("cannot set up the shards and replicas of {name}: {why}"));
+        let lines = planned.refused.iter().map(|why| format!("cannot set up the shards and replicas of {name}: {why}"));
         draft.refuse(RefusalCode::CannotChange, &[&SECTION, name, &option], lines.collect());
         return None;
     }
@@ -141,16 +130,10 @@ fn reshape(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) -> Option<(Slot
     draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
         name: name.clone(),
         shards_before: present,
-        shards: shape
-            .shards
-            .filter(|_| !seen.options.keeps_shards)
-            .map_or(present, usize::from),
+        shards: shape.shards.filter(|_| !seen.options.keeps_shards).map_or(present, usize::from),
         lines: planned.lines.clone(),
     });
-    Some((
-        *goal,
-        seen.cluster.work.freed.iter().filter(|_| founds).copied().collect(),
-    ))
+    Some((*goal, seen.cluster.work.freed.iter().filter(|_| founds).copied().collect()))
 }
 
 /// Refuses a change that would leave slots open.
@@ -191,21 +174,12 @@ fn refuse_shared_spares(draft: &mut FleetPlanDraft<'_>) {
     if fleet.redis_clusters.values().any(|wanted| !wanted.spares.is_empty()) {
         let groups = fleet.groups.iter();
         owners.extend(groups.flat_map(|(name, group)| {
-            group
-                .instances
-                .iter()
-                .map(move |address| (*address, format!("in group {name}")))
+            group.instances.iter().map(move |address| (*address, format!("in group {name}")))
         }));
     }
-    let unlisted = state
-        .redis_clusters()
-        .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name));
+    let unlisted = state.redis_clusters().filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name));
     for cluster in unlisted.filter(|_| draft.request.prune.is_none()) {
-        owners.extend(
-            cluster
-                .spares()
-                .map(|spare| (spare, format!("a spare of {}", cluster.name))),
-        );
+        owners.extend(cluster.spares().map(|spare| (spare, format!("a spare of {}", cluster.name))));
     }
     for (name, wanted) in &fleet.redis_clusters {
         for spare in &wanted.spares {
@@ -228,20 +202,14 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, wanted: 
         return false;
     }
     let foreign = rows.find(|row| !RedisClusterConfig::SETTINGS.contains(&row.name));
-    let fault = match (
-        foreign,
-        wanted.seeds.iter().find_map(|seed| seed.parse::<HostPort>().err()),
-    ) {
+    let fault = match (foreign, wanted.seeds.iter().find_map(|seed| seed.parse::<HostPort>().err())) {
         (Some(row), _) => format!("{} is not a Redis Cluster setting", row.name),
         (None, Some(error)) => error.to_string(),
         (None, None) if wanted.seeds.is_empty() && wanted.shape.shards.is_none() => {
             format!("{name} needs seeds: the addresses of some of its nodes")
         }
         (None, None) if wanted.shape.shards == Some(0) || wanted.shape.min_nodes() > RedisCluster::NODES_MAX => {
-            format!(
-                "{name} must have at least 1 shard and at most {} nodes",
-                RedisCluster::NODES_MAX
-            )
+            format!("{name} must have at least 1 shard and at most {} nodes", RedisCluster::NODES_MAX)
         }
         (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
             format!("{name} has more than {} seeds or spares", RedisCluster::NODES_MAX)
@@ -258,10 +226,7 @@ fn seed_fault(seen: &SeedDiscovery, seed: &String, cluster: &RedisCluster) -> Op
     match seen.seeds.get(seed)? {
         Ok((_, answers)) if cluster.nodes.contains_key(&answers.view.id) => None,
         Ok((_, answers)) if !answers.view.knows_slots() => {
-            let founds = seen
-                .reshaping
-                .as_ref()
-                .is_some_and(|(goal, _)| *goal == SlotGoal::Found);
+            let founds = seen.reshaping.as_ref().is_some_and(|(goal, _)| *goal == SlotGoal::Found);
             (!founds).then(|| format!("seed {seed} is not in a Redis Cluster with assigned slots"))
         }
         Ok(_) => Some(format!("seed {seed} belongs to a different Redis Cluster")),
@@ -281,18 +246,12 @@ fn refuse_seeds(draft: &mut FleetPlanDraft<'_>, name: &RedisClusterName, mut lin
 
 fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDiscovery, on: u64) {
     let (found, name) = (&seen.cluster, &seen.cluster.name);
-    let mut faults: Vec<String> = wanted
-        .seeds
-        .iter()
-        .filter_map(|seed| seed_fault(seen, seed, found))
-        .collect();
+    let mut faults: Vec<String> = wanted.seeds.iter().filter_map(|seed| seed_fault(seen, seed, found)).collect();
     let is_unseen = faults.is_empty() && found.nodes.is_empty();
     faults.extend(is_unseen.then(|| format!("{name} has no seeds and no empty spare")));
     let recorded = draft.state.redis_clusters().map(Arc::as_ref);
     let planned = draft.input.seeds.values().map(|seen| &seen.cluster);
-    let mut others = recorded
-        .chain(planned.filter(|other| other.name < *name))
-        .filter(|other| other.name != *name);
+    let mut others = recorded.chain(planned.filter(|other| other.name < *name)).filter(|other| other.name != *name);
     let same = others.find(|other| found.nodes.keys().any(|id| other.nodes.contains_key(id)));
     faults.extend(same.map(|other| format!("the seeds of {name} belong to Redis Cluster {}", other.name)));
     let claimed = found.nodes.iter().filter(|_| same.is_none()).find_map(|(id, node)| {
@@ -304,10 +263,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, wanted: RedisClusterConfig, seen: &SeedDi
     faults.extend(unresolved.map(|host| {
         format!("a node announces the host name {host} (cluster-announce-ip), which the cfgserver nodes cannot resolve")
     }));
-    let in_group = found
-        .nodes
-        .values()
-        .find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
+    let in_group = found.nodes.values().find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
     faults.extend(in_group.map(|(address, group)| {
         format!(
             "{address} is in group {}. Remove that first: cfgserver group remove {}",
@@ -352,18 +308,12 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
     {
         return new(draft, wanted, seen, known.changed);
     }
-    let is_reshaped = seen
-        .reshaping
-        .as_ref()
-        .is_some_and(|(_, planned)| !planned.plan.is_empty() || !planned.refused.is_empty());
+    let is_reshaped =
+        seen.reshaping.as_ref().is_some_and(|(_, planned)| !planned.plan.is_empty() || !planned.refused.is_empty());
     if known.config == wanted && !is_reshaped || known.config.shape != wanted.shape && refuse_if_busy(draft, known) {
         return;
     }
-    let members = if is_another || found.is_empty() {
-        known
-    } else {
-        &seen.cluster
-    };
+    let members = if is_another || found.is_empty() { known } else { &seen.cluster };
     let added = wanted.seeds.iter().filter(|seed| !known.config.seeds.contains(seed));
     let faults = added.filter_map(|seed| seed_fault(seen, seed, members)).collect();
     if refuse_seeds(
@@ -383,10 +333,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, known: &RedisCluster, wanted: RedisC
     let rows = settings::differing(&before, &after).into_iter();
     values.extend(rows.map(|row| ValueChange::new(row.name, text(row, &before), text(row, &after))));
     values.extend(redis_changes(&known.config, &wanted));
-    let line = (known.config != wanted).then(|| FleetPlanLine::ChangeRedisCluster {
-        name: name.clone(),
-        values,
-    });
+    let line = (known.config != wanted).then(|| FleetPlanLine::ChangeRedisCluster { name: name.clone(), values });
     draft.plan.changes.extend(line);
     let begins = reshape(draft, seen);
     let applied = AppliedRedisCluster {
@@ -404,13 +351,8 @@ fn redis_changes(before: &RedisClusterConfig, after: &RedisClusterConfig) -> Vec
     let change = |name: &String| {
         let kind = redis_settings::find(name)?.kind;
         let [from, to] = [before, after].map(|one| one.redis.get(name).map(|value| kind.display_value(value)));
-        (from != to).then(|| {
-            ValueChange::new(
-                &format!("redis.{name}"),
-                from.unwrap_or_default(),
-                to.unwrap_or_default(),
-            )
-        })
+        (from != to)
+            .then(|| ValueChange::new(&format!("redis.{name}"), from.unwrap_or_default(), to.unwrap_or_default()))
     };
     names.into_iter().filter_map(change).collect()
 }
@@ -419,25 +361,17 @@ fn redis_changes(before: &RedisClusterConfig, after: &RedisClusterConfig) -> Vec
 pub(super) fn plan_redis_settings(draft: &mut FleetPlanDraft<'_>) {
     let (state, request) = (draft.state, draft.request);
     for (name, section) in &request.fleet.redis_clusters {
-        let known = state
-            .redis_cluster(name.as_str())
-            .filter(|_| request.covers(name.as_str()));
+        let known = state.redis_cluster(name.as_str()).filter(|_| request.covers(name.as_str()));
         let Some(known) =
             known.filter(|known| known.config.redis != section.redis && is_possible(draft, name, section))
         else {
             continue;
         };
         let values = redis_changes(&known.config, section);
-        draft.plan.changes.push(FleetPlanLine::ChangeRedisCluster {
-            name: name.clone(),
-            values,
-        });
+        draft.plan.changes.push(FleetPlanLine::ChangeRedisCluster { name: name.clone(), values });
         let applied = AppliedRedisCluster {
             on: known.changed,
-            config: Some(RedisClusterConfig {
-                redis: section.redis.clone(),
-                ..known.config.clone()
-            }),
+            config: Some(RedisClusterConfig { redis: section.redis.clone(), ..known.config.clone() }),
             nodes: None,
             begins: None,
             options: SlotOptions::default(),
@@ -458,9 +392,8 @@ pub fn cluster_nodes_to_query(
     {
         let (seen, known) = (seeds.get(name), state.redis_cluster(name.as_str()));
         let clusters = seen.map(|seen| &seen.cluster).into_iter().chain(known.map(Arc::as_ref));
-        let addresses = clusters
-            .clone()
-            .flat_map(|one| one.nodes.values().map(|node| node.address).chain(one.spares()));
+        let addresses =
+            clusters.clone().flat_map(|one| one.nodes.values().map(|node| node.address).chain(one.spares()));
         let Some(login) = clusters.clone().next().map(|one| config(request, &one.config)) else {
             continue;
         };
@@ -481,26 +414,16 @@ fn mind_spares(draft: &mut FleetPlanDraft<'_>, seen: &SeedDiscovery) {
     for spare in seen.cluster.spares() {
         let fault = spare_blocker(&input, spare, None);
         let name = &seen.cluster.name;
-        draft
-            .plan
-            .mind
-            .extend(fault.map(|why| format!("{spare} cannot be used as a spare of {name}: it {why}.")));
+        draft.plan.mind.extend(fault.map(|why| format!("{spare} cannot be used as a spare of {name}: it {why}.")));
     }
     // Avoid duplicates: a plan that adds shards or replicas already has these warnings for the spares that it uses.
-    if seen
-        .reshaping
-        .iter()
-        .all(|(_, planned)| planned.plan.joining.is_empty())
-    {
+    if seen.reshaping.iter().all(|(_, planned)| planned.plan.joining.is_empty()) {
         let name = &seen.cluster.name;
         let differing = seen.cluster.spares().filter_map(|spare| {
             let why = settings_warning(&input, seen.picture.outside.get(&spare)?.as_ref().ok()?, None)?;
             Some(format!("{spare}, a spare of {name}, {why}."))
         });
-        let users = seen
-            .picture
-            .has_unread_users
-            .then(|| format!("In {name}, {UNREAD_USERS}."));
+        let users = seen.picture.has_unread_users.then(|| format!("In {name}, {UNREAD_USERS}."));
         draft.plan.mind.extend(differing.chain(users));
     }
 }

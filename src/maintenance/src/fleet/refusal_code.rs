@@ -79,10 +79,7 @@ mod tests {
 
     #[test]
     fn known_and_unknown_codes_are_plain_strings_in_json() {
-        for code in RefusalCode::KNOWN
-            .into_iter()
-            .chain([RefusalCode::Unknown("LATER".to_owned())])
-        {
+        for code in RefusalCode::KNOWN.into_iter().chain([RefusalCode::Unknown("LATER".to_owned())]) {
             let json = serde_json::to_string(&code).unwrap();
             assert_eq!(json, format!("\"{code}\""));
             assert_eq!(serde_json::from_str::<RefusalCode>(&json).unwrap(), code);

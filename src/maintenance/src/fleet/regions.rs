@@ -20,10 +20,7 @@ pub(super) fn check(draft: &mut FleetPlanDraft<'_>) {
             if !fleet.zones.contains_key(zone) {
                 refused.push((name.clone(), format!("region {name}: there is no zone {zone}")));
             } else if let Some(other) = owners.insert(zone, name) {
-                refused.push((
-                    name.clone(),
-                    format!("zone {zone} is in two regions, {other} and {name}"),
-                ));
+                refused.push((name.clone(), format!("zone {zone} is in two regions, {other} and {name}")));
             }
         }
         if fleet.zones.contains_key(name) && !zones.contains(name) {
@@ -49,10 +46,8 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     let (mut stay, mut leave) = (0, 0);
     for group in after.groups() {
         let home = regions.of_ip(group.primary.ip);
-        let (here, abroad): (Vec<_>, Vec<_>) = group
-            .replicas()
-            .map(|(address, _)| regions.of_ip(address.ip))
-            .partition(|region| *region == home);
+        let (here, abroad): (Vec<_>, Vec<_>) =
+            group.replicas().map(|(address, _)| regions.of_ip(address.ip)).partition(|region| *region == home);
         if abroad.is_empty() {
             continue;
         }
@@ -69,8 +64,6 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     }
     if leave > 0 {
         let groups_have = count_with_verb(leave, "group", ["has", "have"]);
-        draft.plan.mind.push(format!(
-            "{groups_have} no other instance there, and may fail over to another region."
-        ));
+        draft.plan.mind.push(format!("{groups_have} no other instance there, and may fail over to another region."));
     }
 }

@@ -116,9 +116,7 @@ fn may_leave(state: &State, request: &FleetRequest, file: &FileSettings<'_>, gro
 }
 
 fn has_mode(own: &SettingOverrides) -> bool {
-    own.settings
-        .iter()
-        .any(|setting| settings::belongs_to_row(&MODE, setting))
+    own.settings.iter().any(|setting| settings::belongs_to_row(&MODE, setting))
 }
 
 /// Returns the settings with the mode set to `observe`.
@@ -166,9 +164,7 @@ pub(super) fn note(draft: &mut FleetPlanDraft<'_>) {
     let wanted = draft.request.fleet.groups.iter();
     let new = wanted.filter(|(name, _)| state.group_named(name.as_str()).is_none());
     let new = new.map(|(name, group)| (name, of(seen, &group.instances)));
-    let present = state
-        .groups()
-        .map(|group| (&group.name, of(seen, group.members.keys())));
+    let present = state.groups().map(|group| (&group.name, of(seen, group.members.keys())));
     for (name, found) in new.chain(present) {
         match found {
             ObservedSentinels::None => {}
@@ -242,10 +238,7 @@ pub fn describe_sentinels(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> St
         0 => "A Sentinel watches".to_owned(),
         1 => format!("A Sentinel at {shown} watches"),
         some if some <= HOSTS_MAX => format!("Sentinels at {shown} watch"),
-        many => format!(
-            "Sentinels at {shown} and {} watch",
-            count((many - HOSTS_MAX) as u64, "more host")
-        ),
+        many => format!("Sentinels at {shown} and {} watch", count((many - HOSTS_MAX) as u64, "more host")),
     };
     format!("{subject} {}", named(watched.keys()).unwrap_or_default())
 }
@@ -304,14 +297,8 @@ mod tests {
         assert_eq!(read(&refused, &refused), ObservedSentinels::Hidden);
         assert_eq!(read(&none, &refused), ObservedSentinels::None);
         assert_eq!(read(&two, &refused), from(&[]));
-        assert_eq!(
-            ObservedSentinels::Hidden.merge(&ObservedSentinels::None),
-            ObservedSentinels::Hidden
-        );
-        assert_eq!(
-            ObservedSentinels::Hidden.merge(&from(&["10.0.0.9"])),
-            from(&["10.0.0.9"])
-        );
+        assert_eq!(ObservedSentinels::Hidden.merge(&ObservedSentinels::None), ObservedSentinels::Hidden);
+        assert_eq!(ObservedSentinels::Hidden.merge(&from(&["10.0.0.9"])), from(&["10.0.0.9"]));
     }
 
     #[test]
@@ -324,16 +311,8 @@ mod tests {
         for (groups, hosts, expected) in [
             (&["a"][..], 0, "A Sentinel watches a"),
             (&["a"], 1, "A Sentinel at 10.0.0.0 watches a"),
-            (
-                &["a", "b"],
-                2,
-                "Sentinels at 10.0.0.0, 10.0.0.1 watch 2 groups, such as a",
-            ),
-            (
-                &["a"],
-                5,
-                "Sentinels at 10.0.0.0, 10.0.0.1, 10.0.0.2 and 2 more hosts watch a",
-            ),
+            (&["a", "b"], 2, "Sentinels at 10.0.0.0, 10.0.0.1 watch 2 groups, such as a"),
+            (&["a"], 5, "Sentinels at 10.0.0.0, 10.0.0.1, 10.0.0.2 and 2 more hosts watch a"),
         ] {
             assert_eq!(describe_sentinels(&watched(groups, hosts)), expected);
         }

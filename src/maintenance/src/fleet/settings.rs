@@ -45,12 +45,7 @@ impl<'a> FileSettings<'a> {
             true => difference(&fleet.defaults, state.defaults().unwrap_or(&none), &initial),
             false => none,
         };
-        Self {
-            fleet,
-            initial,
-            carried,
-            pools_of,
-        }
+        Self { fleet, initial, carried, pools_of }
     }
 
     /// Returns the levels of settings that a group inherits according to the file.
@@ -120,23 +115,13 @@ fn refuse_programs(draft: &mut FleetPlanDraft<'_>) {
     let fleet = &draft.request.fleet;
     let pools = fleet.pool_settings.iter().map(|(name, own)| (name.as_str(), own));
     for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
-        if own
-            .settings
-            .iter()
-            .any(|setting| settings::belongs_to_row(&settings::OUTSIDE, setting))
-        {
-            let line = format!(
-                "{} belongs to one group: set it in [groups.NAME]",
-                settings::OUTSIDE.name
-            );
+        if own.settings.iter().any(|setting| settings::belongs_to_row(&settings::OUTSIDE, setting)) {
+            let line = format!("{} belongs to one group: set it in [groups.NAME]", settings::OUTSIDE.name);
             draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
         }
         let mut rows = own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
-            let line = format!(
-                "{0} cannot be set in the file: use cfgserver group set GROUP {0}=VALUE",
-                row.name
-            );
+            let line = format!("{0} cannot be set in the file: use cfgserver group set GROUP {0}=VALUE", row.name);
             draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
         }
     }
@@ -148,18 +133,12 @@ fn refuse_contradictions(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>
     let request = draft.request;
     for (group, pools) in file.pools_of.iter().filter(|(_, pools)| pools.len() > 1) {
         let own = request.fleet.groups.get(*group).map(|group| rows(&group.own.settings));
-        let levels = pools
-            .iter()
-            .filter_map(|pool| Some((*pool, request.fleet.pool_settings.get(*pool)?)));
+        let levels = pools.iter().filter_map(|pool| Some((*pool, request.fleet.pool_settings.get(*pool)?)));
         let levels: Vec<(&PoolName, SettingsByRow)> = levels.map(|(pool, own)| (pool, rows(&own.settings))).collect();
         let own_redis = request.fleet.groups.get(*group).map(|group| &group.own.redis);
         let of_pools = pools.iter().map(|pool| request.fleet.pool_settings.get(*pool));
         if let Some(name) = redis::disagreement(of_pools, own_redis) {
-            draft.refuse(
-                RefusalCode::Invalid,
-                &[&"pools", &pools[0]],
-                vec![contradiction(group, pools, &name)],
-            );
+            draft.refuse(RefusalCode::Invalid, &[&"pools", &pools[0]], vec![contradiction(group, pools, &name)]);
             continue;
         }
         let differs = |name: &str| {
@@ -170,11 +149,7 @@ fn refuse_contradictions(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>
         let set = levels.iter().flat_map(|(_, rows)| rows.keys().copied());
         let mut open = set.filter(|name| own.as_ref().is_none_or(|own| !own.contains_key(name)));
         if let Some(name) = open.find(|name| differs(name)) {
-            draft.refuse(
-                RefusalCode::Invalid,
-                &[&"pools", &pools[0]],
-                vec![contradiction(group, pools, name)],
-            );
+            draft.refuse(RefusalCode::Invalid, &[&"pools", &pools[0]], vec![contradiction(group, pools, name)]);
         }
     }
 }
@@ -263,11 +238,7 @@ pub(super) fn own_of(
     own: &SettingOverrides,
 ) -> SettingOverrides {
     let is_by_itself = draft.request.is_partial() && !is_in_covered_pool(draft, file, group);
-    if is_by_itself {
-        over(&file.carried, own)
-    } else {
-        own.clone()
-    }
+    if is_by_itself { over(&file.carried, own) } else { own.clone() }
 }
 
 fn is_in_covered_pool(draft: &FleetPlanDraft<'_>, file: &FileSettings<'_>, group: &GroupName) -> bool {
@@ -290,10 +261,9 @@ fn forgotten(row: &SettingSpec, present: Option<&Vec<Setting>>, wanted: &[Settin
     }
     let before = present.map(|present| renamed(present)).unwrap_or_default();
     let after = renamed(wanted);
-    let usual = before.difference(&after).map(|command| Setting::RenameCommand {
-        command: command.clone(),
-        to: command.clone(),
-    });
+    let usual = before
+        .difference(&after)
+        .map(|command| Setting::RenameCommand { command: command.clone(), to: command.clone() });
     usual.collect()
 }
 
@@ -304,10 +274,7 @@ pub(super) fn text(row: &SettingSpec, config: &GroupConfig) -> String {
 /// Returns `config` with `wanted` applied. Command renames in `wanted` replace all earlier ones.
 pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
     let mut config = config.clone();
-    if wanted
-        .iter()
-        .any(|setting| settings::belongs_to_row(&settings::RENAME_COMMAND, setting))
-    {
+    if wanted.iter().any(|setting| settings::belongs_to_row(&settings::RENAME_COMMAND, setting)) {
         config.renamed.clear();
     }
     for setting in wanted {
@@ -346,10 +313,7 @@ fn difference(wanted: &SettingOverrides, present: &SettingOverrides, initial: &I
     let differing = names.into_iter().filter(|name| new.get(name) != old.get(name));
     let differing = differing.filter(|name| new.contains_key(name) || *name != settings::QUORUM.name);
     let values = differing.filter_map(|name| new.get(name).or_else(|| unset.get(name)));
-    let redis = wanted
-        .redis
-        .iter()
-        .filter(|(name, value)| present.redis.get(*name) != Some(value));
+    let redis = wanted.redis.iter().filter(|(name, value)| present.redis.get(*name) != Some(value));
     SettingOverrides {
         settings: values.flatten().cloned().collect(),
         redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect(),
@@ -358,18 +322,12 @@ fn difference(wanted: &SettingOverrides, present: &SettingOverrides, initial: &I
 
 /// Overlays `own` on `below`.
 fn over(below: &SettingOverrides, own: &SettingOverrides) -> SettingOverrides {
-    let is_replaced = |setting: &Setting| {
-        own.settings
-            .iter()
-            .any(|other| settings::belongs_to_row(settings::row(setting), other))
-    };
+    let is_replaced =
+        |setting: &Setting| own.settings.iter().any(|other| settings::belongs_to_row(settings::row(setting), other));
     let kept = below.settings.iter().filter(|setting| !is_replaced(setting));
     let mut redis = below.redis.clone();
     redis.extend(own.redis.clone());
-    SettingOverrides {
-        settings: kept.chain(&own.settings).cloned().collect(),
-        redis,
-    }
+    SettingOverrides { settings: kept.chain(&own.settings).cloned().collect(), redis }
 }
 
 #[cfg(test)]
@@ -391,10 +349,7 @@ mod tests {
         let without = difference(&own(1, None), &own(1, Some(2)));
         assert_eq!(without.settings, [Setting::ParallelSyncs(1)], "the built-in value");
         let quorum = SettingOverrides::from(vec![Setting::Quorum(2)]);
-        assert!(
-            difference(&SettingOverrides::default(), &quorum).is_empty(),
-            "no group gets a quorum of 1"
-        );
+        assert!(difference(&SettingOverrides::default(), &quorum).is_empty(), "no group gets a quorum of 1");
         assert_eq!(
             over(&own(1, Some(3)), &own(2, None)).settings,
             [Setting::ParallelSyncs(3), Setting::DownAfterMs(2)]

@@ -66,17 +66,10 @@ pub fn desired_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupNa
                 }),
             };
             let has_keys = |(group, (from, _)): &(GroupName, (GroupName, _))| has_its_keys(state, request, group, from);
-            let of_pool = of_pool
-                .into_iter()
-                .filter(|part| !request.allow_key_moves.contains(name) || has_keys(part));
+            let of_pool = of_pool.into_iter().filter(|part| !request.allow_key_moves.contains(name) || has_keys(part));
             splits.extend(of_pool.map(|(group, (from, servers))| {
                 let pool = name.clone();
-                let split = DesiredSplit {
-                    pool,
-                    from,
-                    servers,
-                    keys,
-                };
+                let split = DesiredSplit { pool, from, servers, keys };
                 (group, split)
             }));
         }
@@ -104,12 +97,7 @@ fn new_groups<'a>(state: &State, request: &FleetRequest, wanted: &'a PoolConfig)
             state.group_named(group.as_str()).is_some() || state.group_before_split(group.as_str()).is_some();
         !is_known && request.fleet.groups.get(*group).is_some_and(has_instances)
     };
-    wanted
-        .servers
-        .iter()
-        .map(|server| &server.group)
-        .filter(is_new)
-        .collect()
+    wanted.servers.iter().map(|server| &server.group).filter(is_new).collect()
 }
 
 /// The source group and the servers of each new group.
@@ -135,9 +123,7 @@ fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>
         if !new.contains(&server.group) {
             return None;
         }
-        let (known, servers) = parts
-            .entry(server.group.clone())
-            .or_insert_with(|| (from.clone(), BTreeSet::new()));
+        let (known, servers) = parts.entry(server.group.clone()).or_insert_with(|| (from.clone(), BTreeSet::new()));
         if known != from {
             return None;
         }
@@ -149,10 +135,7 @@ fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>
 /// Points servers that are about to be split off at the groups that currently hold their keys.
 pub(super) fn before_splits(draft: &FleetPlanDraft<'_>, config: &mut PoolConfig) {
     for server in &mut config.servers {
-        let pending = draft
-            .state
-            .group_before_split(server.group.as_str())
-            .map(|group| &group.name);
+        let pending = draft.state.group_before_split(server.group.as_str()).map(|group| &group.name);
         let wanted = draft.splits.get(&server.group).map(|split| &split.from);
         if let Some(from) = pending.or(wanted) {
             server.group = from.clone();
@@ -170,19 +153,13 @@ pub(super) fn add_servers(draft: &mut FleetPlanDraft<'_>, pool: &Pool, wanted: &
             let mut splits = pool.splits.iter();
             splits.any(|(other, split)| other != name && split.servers.contains(&server.name))
         };
-        let its = wanted
-            .servers
-            .iter()
-            .filter(|server| server.group == *name && !parts_with_other(server));
+        let its = wanted.servers.iter().filter(|server| server.group == *name && !parts_with_other(server));
         let mut servers: BTreeSet<ServerName> = its.map(|server| server.name.clone()).collect();
         if servers.is_subset(&split.servers) {
             continue;
         }
         servers.extend(split.servers.iter().cloned());
-        let more = Split {
-            servers,
-            ..split.clone()
-        };
+        let more = Split { servers, ..split.clone() };
         let splits = draft.change.splits.entry(pool.name.clone()).or_default();
         splits.insert(name.clone(), more);
         has_more = true;
@@ -200,20 +177,12 @@ pub(super) fn unfinished(draft: &mut FleetPlanDraft<'_>, name: &GroupName, wante
     if let Some(split) = others {
         let present: Vec<String> = split.instances.iter().map(ToString::to_string).collect();
         let lines = vec![
-            format!(
-                "group {name} is currently being split from {}, on {}:",
-                split.from,
-                present.join(" and ")
-            ),
+            format!("group {name} is currently being split from {}, on {}:", split.from, present.join(" and ")),
             "  its instances can be changed once the split is done: cfgserver maintenance".to_owned(),
         ];
         return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
     }
-    let instance = |address: &Address| PendingInstanceChange {
-        group: name.clone(),
-        instance: *address,
-        leaves: false,
-    };
+    let instance = |address: &Address| PendingInstanceChange { group: name.clone(), instance: *address, leaves: false };
     draft.plan.unfinished.extend(wanted.instances.iter().map(instance));
 }
 
@@ -237,21 +206,10 @@ fn plan_group(
     group: &Arc<Group>,
     parts: &[(GroupName, DesiredSplit)],
 ) {
-    let instances = |name: &GroupName| {
-        draft
-            .request
-            .fleet
-            .groups
-            .get(name)
-            .map(|group| group.instances.clone())
-    };
+    let instances = |name: &GroupName| draft.request.fleet.groups.get(name).map(|group| group.instances.clone());
     let parting: BTreeSet<Address> = parts.iter().filter_map(|(name, _)| instances(name)).flatten().collect();
     // Instances that already replicate from the group do not have to join it.
-    let joining: BTreeSet<Address> = parting
-        .iter()
-        .filter(|address| !group.has_address(**address))
-        .copied()
-        .collect();
+    let joining: BTreeSet<Address> = parting.iter().filter(|address| !group.has_address(**address)).copied().collect();
     let data = (draft.input.data)(group);
     let Some((_, first)) = parts.first() else {
         return;
@@ -260,14 +218,7 @@ fn plan_group(
     let discard: BTreeSet<Address> = draft.request.discard_data.iter().copied().collect();
     let discard = discard.intersection(&joining).copied().collect();
     let newcomers = draft.input.joining_instances;
-    match check_members(
-        draft.state,
-        group,
-        (&joining, &discard),
-        &BTreeSet::new(),
-        newcomers,
-        &data,
-    ) {
+    match check_members(draft.state, group, (&joining, &discard), &BTreeSet::new(), newcomers, &data) {
         Ok(new) if faults.is_empty() && !joining.is_empty() => {
             draft.change.members.insert(group.name.clone(), new);
         }
@@ -282,11 +233,7 @@ fn plan_group(
         lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
         return draft.refuse(RefusalCode::CannotSplit, &[&"groups", &group.name], lines);
     }
-    let kin: BTreeSet<GroupName> = parts
-        .iter()
-        .map(|(name, _)| name.clone())
-        .chain([group.name.clone()])
-        .collect();
+    let kin: BTreeSet<GroupName> = parts.iter().map(|(name, _)| name.clone()).chain([group.name.clone()]).collect();
     for (name, split) in parts {
         let Some(wanted) = draft.request.fleet.groups.get(name) else {
             continue;
@@ -331,12 +278,7 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
     for pool in draft.change.splits.keys() {
         let mut forks = (draft.input.forks)(pool);
         forks.extend((draft.input.agentless_proxies)(pool));
-        for proxy in draft
-            .request
-            .ignore_proxy
-            .iter()
-            .filter(|proxy| forks.contains_key(*proxy))
-        {
+        for proxy in draft.request.ignore_proxy.iter().filter(|proxy| forks.contains_key(*proxy)) {
             draft.plan.mind.push(format!(
                 "Keys are lost if proxy {proxy} does use pool {pool}: it would follow the cutover with its old ring."
             ));
@@ -380,10 +322,8 @@ fn ways_out(draft: &FleetPlanDraft<'_>, pool: &PoolName, with_keys: &[Address]) 
         "if these instances already had a group, and the cluster was restored from an older backup: {}",
         shell::option("--allow-key-moves", pool)
     );
-    let unneeded = format!(
-        "if their data is not needed, for example after a cancelled split:{}",
-        discard_options(with_keys)
-    );
+    let unneeded =
+        format!("if their data is not needed, for example after a cancelled split:{}", discard_options(with_keys));
     is_restored.then_some(known).into_iter().chain([unneeded]).collect()
 }
 
@@ -401,9 +341,8 @@ fn against(
     let stays = |address: &&Address| !parting.contains(*address);
     let staying: Vec<&Address> = group.members.keys().filter(stays).collect();
     if staying.len() < 2 {
-        faults.push(format!(
-            "{name} has only one instance: the half that it keeps needs a second one, so add one first"
-        ));
+        faults
+            .push(format!("{name} has only one instance: the half that it keeps needs a second one, so add one first"));
     }
     let home = state.region(group.primary);
     let mut replicas = staying.iter().filter(|address| ***address != group.primary);
@@ -414,27 +353,16 @@ fn against(
              a second one there, so add one first"
         ));
     }
-    let others: Vec<String> = state
-        .pools_of(name)
-        .iter()
-        .filter(|pool| **pool != split.pool)
-        .map(ToString::to_string)
-        .collect();
+    let others: Vec<String> =
+        state.pools_of(name).iter().filter(|pool| **pool != split.pool).map(ToString::to_string).collect();
     if !others.is_empty() {
         faults.push(format!("{name} also holds keys of pool {}", others.join(" and ")));
     }
-    if state
-        .splits()
-        .any(|(_, other, known)| known.from == *name || other == name)
-    {
-        faults.push(format!(
-            "an earlier split of {name} is not finished: cfgserver maintenance"
-        ));
+    if state.splits().any(|(_, other, known)| known.from == *name || other == name) {
+        faults.push(format!("an earlier split of {name} is not finished: cfgserver maintenance"));
     }
     if draft.change.members.contains_key(name) {
-        faults.push(format!(
-            "the file also changes the instances of {name}: apply that first"
-        ));
+        faults.push(format!("the file also changes the instances of {name}: apply that first"));
     }
     if !data.release.supports_write_pause() {
         faults.push(format!(
@@ -455,9 +383,7 @@ fn against(
     let mut agentless = (draft.input.agentless_proxies)(&split.pool);
     agentless.retain(|proxy, _| !draft.request.ignore_proxy.contains(proxy));
     if let Some((proxy, _)) = agentless.iter().find(|(_, fork)| **fork == Fork::Netease) {
-        faults.push(format!(
-            "proxy {proxy} has no agent, and one would not help. {NETEASE_CANNOT_SPLIT}"
-        ));
+        faults.push(format!("proxy {proxy} has no agent, and one would not help. {NETEASE_CANNOT_SPLIT}"));
     } else if let Some((first, more)) = first_of(agentless.into_keys().collect()) {
         faults.push(format!(
             "proxy {first}{more} has no agent that tracks its pools, and would follow the split with its old ring, which loses keys: \
@@ -514,21 +440,14 @@ fn lacks_replicas(draft: &FleetPlanDraft<'_>, address: Address) -> Option<String
 /// Returns a blocker if the sample has keys that the pool maps to other groups. After the split
 /// both halves would hold them.
 fn foreign(draft: &FleetPlanDraft<'_>, split: &DesiredSplit, group: &GroupName, keys: &[Bytes]) -> Option<String> {
-    let pool = draft
-        .state
-        .pool(split.pool.as_str())
-        .filter(|_| !draft.request.keep_foreign_keys)?;
+    let pool = draft.state.pool(split.pool.as_str()).filter(|_| !draft.request.keep_foreign_keys)?;
     let is_elsewhere = |key: &&Bytes| match pool.config.owner_of(key, None) {
         KeyOwner::Group(owner) => owner != group,
         KeyOwner::Either(one, other) => one != group && other != group,
         KeyOwner::Anywhere => false,
     };
     // The relay's own keys remain in pools that were once joined, and are not misplaced data.
-    let found = keys
-        .iter()
-        .filter(|key| !is_relay_key(key))
-        .filter(is_elsewhere)
-        .count();
+    let found = keys.iter().filter(|key| !is_relay_key(key)).filter(is_elsewhere).count();
     (found > 0).then(|| {
         format!(
             "{found} of {} sampled keys belong to other servers (auto_eject_hosts, or clients that bypass the proxy?): \

@@ -108,33 +108,20 @@ pub fn check_balance(
         let sightings = seen.sightings(group.id);
         let look = GroupView::new(state, group, &sightings, times, now);
         match candidates(look, seen.foreign_sentinel(group.id)) {
-            Ok(others) => movable.push(Movable {
-                group: PrimaryOwner::Group(group.id),
-                primary: group.primary,
-                others,
-            }),
+            Ok(others) => {
+                movable.push(Movable { group: PrimaryOwner::Group(group.id), primary: group.primary, others })
+            }
             Err(why) => plan.left_alone.entry(why).or_default().push(group.name.to_string()),
         }
     }
-    let pictures = state
-        .redis_clusters()
-        .filter_map(|cluster| Some((cluster, seen.redis_cluster(&cluster.name)?)));
+    let pictures = state.redis_clusters().filter_map(|cluster| Some((cluster, seen.redis_cluster(&cluster.name)?)));
     let pictures: Vec<_> = pictures.collect();
     let mut evened = counts.clone();
     for (cluster, picture) in &pictures {
-        let input = ClusterInput {
-            state,
-            cluster,
-            snapshot: picture,
-            times,
-        };
-        picture
-            .primaries()
-            .for_each(|(.., node)| *counts.entry(node.address.ip).or_default() += 1);
+        let input = ClusterInput { state, cluster, snapshot: picture, times };
+        picture.primaries().for_each(|(.., node)| *counts.entry(node.address.ip).or_default() += 1);
         if let Some(why) = state.observe_only_reason(cluster).or_else(|| input.instability()) {
-            picture
-                .primaries()
-                .for_each(|(.., node)| *evened.entry(node.address.ip).or_default() += 1);
+            picture.primaries().for_each(|(.., node)| *evened.entry(node.address.ip).or_default() += 1);
             plan.left_alone.entry(why).or_default().push(cluster.name.to_string());
             continue;
         }
@@ -155,9 +142,7 @@ pub fn check_balance(
             PrimaryOwner::Group(id) if to != one.primary => {
                 let reason = request.reason.as_str().into();
                 wishes.insert(*id, Some(DesiredPrimary { to, until, reason }));
-                let moved = state
-                    .group(*id)
-                    .map(|group| PrimaryMove::new(&group.name, one.primary, to));
+                let moved = state.group(*id).map(|group| PrimaryMove::new(&group.name, one.primary, to));
                 plan.moves.extend(moved);
             }
             PrimaryOwner::Group(_) => {}
@@ -165,14 +150,9 @@ pub fn check_balance(
                 let picture = pictures.iter().find(|(cluster, _)| cluster.name == *name);
                 let ends = picture.and_then(|(_, picture)| picture.primary(*shard).zip(picture.node_at(to)));
                 if let Some(((_, from), (id, _))) = ends.filter(|((_, from), _)| from.address != to) {
-                    let wish = DesiredShardPrimary {
-                        to: id.clone(),
-                        until,
-                        spreads: true,
-                    };
+                    let wish = DesiredShardPrimary { to: id.clone(), until, spreads: true };
                     shards.entry(name.clone()).or_default().insert(*shard, Some(wish));
-                    plan.moves
-                        .push(PrimaryMove::new(format_args!("{name} shard {shard}"), from.address, to));
+                    plan.moves.push(PrimaryMove::new(format_args!("{name} shard {shard}"), from.address, to));
                     plan.shard_moves += 1;
                 }
             }
@@ -221,10 +201,7 @@ impl BalancePlan {
             lines.push(format!("{host}: {} -> {then}", count(*now, "primary")));
         }
         if hosts.len() > NAMED {
-            lines.push(format!(
-                "and {} (--json)",
-                count((hosts.len() - NAMED) as u64, "more host")
-            ));
+            lines.push(format!("and {} (--json)", count((hosts.len() - NAMED) as u64, "more host")));
         }
         let moves = self.moves.len() as u64;
         let steps = (moves - self.shard_moves).div_ceil(self.moves_at_once.max(1));

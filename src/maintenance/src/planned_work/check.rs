@@ -84,12 +84,7 @@ pub fn check_drain(
             check.note(DrainBlockerKind::SilentProxy, proxy, silence.to_string());
         }
     }
-    let DrainCheck {
-        mut plan,
-        copies,
-        found,
-        ..
-    } = check;
+    let DrainCheck { mut plan, copies, found, .. } = check;
     plan.refused = found
         .into_iter()
         .filter(|(kind, _)| !kind.is_accepted(request))
@@ -126,10 +121,7 @@ impl DrainCheck<'_> {
     }
 
     fn note(&mut self, kind: DrainBlockerKind, what: impl ToString, why: impl ToString) {
-        self.found
-            .entry(kind)
-            .or_default()
-            .push((what.to_string(), why.to_string()));
+        self.found.entry(kind).or_default().push((what.to_string(), why.to_string()));
     }
 
     /// Runs the checks that concern the whole cluster instead of one group.
@@ -148,11 +140,7 @@ impl DrainCheck<'_> {
             let has_shards =
                 self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
             if self.state.groups_on(*host).is_empty() && nodes.is_empty() && !has_shards {
-                self.note(
-                    DrainBlockerKind::UnknownHost,
-                    host,
-                    "no instance and no node runs there",
-                );
+                self.note(DrainBlockerKind::UnknownHost, host, "no instance and no node runs there");
             }
         }
     }
@@ -165,12 +153,7 @@ impl DrainCheck<'_> {
                 continue;
             };
             let check = ShardCheck {
-                input: ClusterInput {
-                    state,
-                    cluster,
-                    snapshot: &picture,
-                    times,
-                },
+                input: ClusterInput { state, cluster, snapshot: &picture, times },
                 hosts,
                 settings: self.settings,
                 plan: &mut self.plan,
@@ -186,10 +169,7 @@ impl DrainCheck<'_> {
         let look = GroupView::new(self.state, group, seen, self.times, self.now);
         let successors = look.successors();
         let primary = group.primary;
-        let up = |address: &Address| {
-            seen.get(address)
-                .is_some_and(|sighting| sighting.verdict == Verdict::Up)
-        };
+        let up = |address: &Address| seen.get(address).is_some_and(|sighting| sighting.verdict == Verdict::Up);
         let members = group.members.keys().copied();
         let away: BTreeSet<Address> = members.filter(|member| self.takes_away(group, *member)).collect();
         let stays = |address: &Address| !away.contains(address);
@@ -198,20 +178,14 @@ impl DrainCheck<'_> {
         if !moves && up(&primary) {
             copies.insert(primary);
         }
-        let here = group
-            .members
-            .keys()
-            .filter(|address| group.is_on_host(**address, |ip| self.request.hosts.contains(&ip)));
+        let here =
+            group.members.keys().filter(|address| group.is_on_host(**address, |ip| self.request.hosts.contains(&ip)));
         let here: Vec<Address> = here.copied().collect();
         self.plan.instances += here.len() as u64;
         self.plan.primaries += u64::from(here.contains(&primary));
         self.plan.one_copy += u64::from(copies.len() == 1);
         // `next` is the group's primary while the host is away.
-        let next = if moves {
-            successors.best_of(stays)
-        } else {
-            Some(primary)
-        };
+        let next = if moves { successors.best_of(stays) } else { Some(primary) };
         if copies.is_empty() || next.is_none() {
             let elsewhere = successors.ineligible.iter().filter(|(address, _)| stays(address));
             let against: Vec<String> = elsewhere.map(|(address, why)| format!("{address} {why}")).collect();
@@ -232,17 +206,13 @@ impl DrainCheck<'_> {
                 self.note(DrainBlockerKind::OldRedis, &group.name, why);
             }
         }
-        let next = next
-            .filter(|next| copies.contains(next))
-            .or_else(|| copies.first().copied());
+        let next = next.filter(|next| copies.contains(next)).or_else(|| copies.first().copied());
         let mut needs_backlog = false;
         for address in here {
             if !up(&address) {
                 needs_backlog = true;
             } else if let Some(why) = self.unavoidable_resync(group, address) {
-                self.plan
-                    .full_resyncs
-                    .push((address.to_string(), format!("{why} ({})", group.name)));
+                self.plan.full_resyncs.push((address.to_string(), format!("{why} ({})", group.name)));
             } else {
                 needs_backlog = true;
                 self.restart(group, address, seen);
@@ -279,9 +249,7 @@ impl DrainCheck<'_> {
             let is_here = group.is_on_host(*address, |ip| self.request.hosts.contains(&ip));
             if is_here && let Some(fault) = SetupFault::of_login(group, *address, &setups) {
                 let (name, fault) = (&group.name, fault.describe(&group.name));
-                self.plan
-                    .warnings
-                    .push(format!("{address} would not rejoin {name}. It {fault}"));
+                self.plan.warnings.push(format!("{address} would not rejoin {name}. It {fault}"));
             }
         }
     }
@@ -293,10 +261,7 @@ impl DrainCheck<'_> {
         if self.takes_away(group, group.primary) {
             let pinned = seen.pinned_proxies(group.primary).into_iter();
             for (proxy, server) in pinned.filter(|(proxy, _)| is_awaited(proxy)) {
-                let why = format!(
-                    "its server {server} does not track a group and would keep using {}",
-                    group.primary
-                );
+                let why = format!("its server {server} does not track a group and would keep using {}", group.primary);
                 self.note(DrainBlockerKind::UntrackedServer, proxy, why);
             }
         }
@@ -375,9 +340,7 @@ impl DrainCheck<'_> {
         let (before, at) = (sighting.last_info.as_ref()?.primary_offset, sighting.last_info_at?);
         let (offset, read_at) = self.settings.get(&group.primary)?.offset?;
         let ms = read_at.since(at);
-        let written = offset
-            .checked_sub(before)
-            .filter(|written| *written > 0 && ms >= RATE_MS_MIN);
+        let written = offset.checked_sub(before).filter(|written| *written > 0 && ms >= RATE_MS_MIN);
         let full_ms = written.map(|written| settings.backlog_bytes.saturating_mul(ms) / written);
         full_ms.into_iter().chain(freed_ms).min()
     }

@@ -229,10 +229,7 @@ impl PlannedStatus {
                 *row = known.clone();
             }
         }
-        status.unsure = status
-            .splits
-            .extract_if(.., |row| row.phase == SplitPhase::Unsure)
-            .collect();
+        status.unsure = status.splits.extract_if(.., |row| row.phase == SplitPhase::Unsure).collect();
         status.copies_left_ms = self.copies_left_ms;
         for row in &mut status.groups {
             let is_same = |known: &&MembersRow| (&known.group, known.revision) == (&row.group, row.revision);
@@ -246,9 +243,7 @@ impl PlannedStatus {
     /// Adds the leader's observations of Redis Clusters.
     #[must_use]
     pub fn with_snapshots(mut self, state: &State, pictures: ClusterSnapshotLookup<'_>) -> Self {
-        let rows = state
-            .redis_clusters()
-            .map(|cluster| ClusterRow::of(cluster, pictures(&cluster.name).as_deref()));
+        let rows = state.redis_clusters().map(|cluster| ClusterRow::of(cluster, pictures(&cluster.name).as_deref()));
         self.redis_clusters = rows.flatten().collect();
         self
     }
@@ -333,12 +328,7 @@ pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
             phase,
             until_ms: drain.until,
             reason: drain.reason.to_string(),
-            primaries: (taken
-                + if drain.is_active() {
-                    state.shard_primaries_on(*host)
-                } else {
-                    0
-                }) as u64,
+            primaries: (taken + if drain.is_active() { state.shard_primaries_on(*host) } else { 0 }) as u64,
             left: left as u64,
             ..DrainRow::default()
         }
@@ -353,7 +343,5 @@ pub fn pause_notice(planned_work: PlannedWorkMode, wall: Timestamp) -> Option<St
         PlannedWorkMode::Paused => String::new(),
         PlannedWorkMode::PausedUntil(end) => format!(" {}", until(end, wall)),
     };
-    Some(format!(
-        "maintenance is paused{end}. Resume it with: cfgserver maintenance resume"
-    ))
+    Some(format!("maintenance is paused{end}. Resume it with: cfgserver maintenance resume"))
 }

@@ -97,10 +97,7 @@ pub(super) fn join_progress(group: &Group, joining: &JoiningInstance, info: &Ins
         };
     }
     match followed {
-        Some(from) if !has_copied(info) => JoinProgress::Syncing {
-            from,
-            is_running: is_copying,
-        },
+        Some(from) if !has_copied(info) => JoinProgress::Syncing { from, is_running: is_copying },
         Some(from) if from == group.primary => JoinProgress::InSync,
         Some(_) => JoinProgress::SyncedFromReplica,
         None if info.loading => JoinProgress::Ineligible("is loading its data".to_owned()),
@@ -185,15 +182,10 @@ pub fn may_order(state: &State, visit: &Visit, info: &InstanceInfo, wall: Timest
         VisitOrder::Copy { run_id, from } => {
             let goes_on = state.header().planned_work.is_enabled(wall) && membership.held.is_none();
             let joining = membership.joining.get(&visit.address);
-            let is_fit = joining
-                .filter(|joining| joining.run_id == *run_id)
-                .is_some_and(|joining| {
-                    let newcomer = join_progress(group, joining, info);
-                    matches!(
-                        newcomer,
-                        JoinProgress::Ready | JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica
-                    )
-                });
+            let is_fit = joining.filter(|joining| joining.run_id == *run_id).is_some_and(|joining| {
+                let newcomer = join_progress(group, joining, info);
+                matches!(newcomer, JoinProgress::Ready | JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica)
+            });
             let may_attach = *from != group.primary || group.may_attach(visit.address);
             goes_on && may_attach && group.failover.is_none() && group.members.contains_key(from) && is_fit
         }
@@ -220,11 +212,7 @@ impl StaleReads {
 
     /// Parses the setting's value. Assumes the default if it could not be read.
     pub fn of(value: Option<&str>) -> Self {
-        if value == Some("no") {
-            Self::Refused
-        } else {
-            Self::Served
-        }
+        if value == Some("no") { Self::Refused } else { Self::Served }
     }
 }
 
@@ -235,10 +223,7 @@ fn nowhere(before: StaleReads) -> Address {
         StaleReads::Served => InstanceInfo::DETACHED_SERVED,
         StaleReads::Refused => InstanceInfo::DETACHED_SILENT,
     };
-    Address {
-        ip: IpAddr::V4(host),
-        port: 0,
-    }
+    Address { ip: IpAddr::V4(host), port: 0 }
 }
 
 impl VisitOrder {
@@ -266,11 +251,7 @@ impl VisitOrder {
             Self::Copy { from, .. } => (*from, false),
             Self::Detach { .. } => (nowhere(before), true),
         };
-        Some(Order::ReplicaOf {
-            primary,
-            host: None,
-            disconnect_clients: info.role == Role::Primary || leaves,
-        })
+        Some(Order::ReplicaOf { primary, host: None, disconnect_clients: info.role == Role::Primary || leaves })
     }
 }
 
@@ -285,11 +266,7 @@ mod tests {
     const NEW: Address = ADDRESSES[2];
 
     fn joining(run_id: &str) -> JoiningInstance {
-        JoiningInstance {
-            run_id: RunId::new(run_id),
-            may_discard: false,
-            copies: false,
-        }
+        JoiningInstance { run_id: RunId::new(run_id), may_discard: false, copies: false }
     }
 
     #[test]
@@ -299,22 +276,13 @@ mod tests {
             matches!(join_progress(&group(), joining, info), JoinProgress::Ineligible(_))
         };
         assert!(unfit(&joining("new"), &full));
-        let named = JoiningInstance {
-            may_discard: true,
-            ..joining("new")
-        };
+        let named = JoiningInstance { may_discard: true, ..joining("new") };
         assert_eq!(join_progress(&group(), &named, &full), JoinProgress::Ready);
-        let other = JoiningInstance {
-            may_discard: true,
-            ..joining("before")
-        };
+        let other = JoiningInstance { may_discard: true, ..joining("before") };
         assert!(unfit(&other, &full), "another process than the one that was checked");
         full.keys = 0;
         assert_eq!(join_progress(&group(), &joining("new"), &full), JoinProgress::Ready);
-        assert_eq!(
-            join_progress(&group(), &joining("before"), &full),
-            JoinProgress::Restarted(RunId::new("new"))
-        );
+        assert_eq!(join_progress(&group(), &joining("before"), &full), JoinProgress::Restarted(RunId::new("new")));
         full.loading = true;
         assert!(unfit(&joining("new"), &full), "its keys are not counted yet");
     }
@@ -328,21 +296,12 @@ mod tests {
         let from = ADDRESSES[0];
         assert_eq!(judged(&copy), JoinProgress::Syncing { from, is_running: true });
         (copy.sync_in_progress, copy.primary_link_up) = (false, false);
-        assert_eq!(
-            judged(&copy),
-            JoinProgress::Syncing {
-                from,
-                is_running: false
-            }
-        );
+        assert_eq!(judged(&copy), JoinProgress::Syncing { from, is_running: false });
     }
 
     #[test]
     fn half_a_copy_is_discarded_only_while_the_instance_follows_nothing() {
-        let held = JoiningInstance {
-            copies: true,
-            ..joining("new")
-        };
+        let held = JoiningInstance { copies: true, ..joining("new") };
         let mut half = healthy_info("new", Role::Replica);
         (half.primary, half.primary_host, half.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
         assert_eq!(join_progress(&group(), &held, &half), JoinProgress::Ready);
@@ -384,14 +343,8 @@ mod tests {
 
     #[test]
     fn only_the_clients_of_a_joining_master_are_disconnected() {
-        let copy = VisitOrder::Copy {
-            run_id: RunId::new("new"),
-            from: ADDRESSES[0],
-        };
-        let order = |role| {
-            copy.to_order(&healthy_info("new", role), StaleReads::Served)
-                .map(|order| order.to_string())
-        };
+        let copy = VisitOrder::Copy { run_id: RunId::new("new"), from: ADDRESSES[0] };
+        let order = |role| copy.to_order(&healthy_info("new", role), StaleReads::Served).map(|order| order.to_string());
         let follow = format!("follow {}", ADDRESSES[0]);
         assert_eq!(order(Role::Primary), Some(format!("{follow}, disconnect clients")));
         assert_eq!(order(Role::Replica), Some(follow));
@@ -400,10 +353,7 @@ mod tests {
     #[test]
     fn an_instance_that_joins_keeps_its_stale_reads_also_if_it_had_left_a_group() {
         let run_id = RunId::new("new");
-        let copy = VisitOrder::Copy {
-            run_id: run_id.clone(),
-            from: ADDRESSES[0],
-        };
+        let copy = VisitOrder::Copy { run_id: run_id.clone(), from: ADDRESSES[0] };
         let detach = VisitOrder::Detach { run_id };
         let fresh = healthy_info("new", Role::Primary);
         assert_eq!(copy.stale_reads(&fresh), None);

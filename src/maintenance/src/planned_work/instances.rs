@@ -65,54 +65,32 @@ impl<'a> GroupView<'a> {
         times: ClockReading,
         now: Instant,
     ) -> Self {
-        Self {
-            state,
-            group,
-            seen,
-            times,
-            now,
-            logins: None,
-            purpose: SelectionPurpose::Coordinated,
-        }
+        Self { state, group, seen, times, now, logins: None, purpose: SelectionPurpose::Coordinated }
     }
 
     /// Returns a view for choosing the primary of the half that a split creates.
     pub(super) fn for_twin(self) -> Self {
-        Self {
-            purpose: SelectionPurpose::Twin,
-            ..self
-        }
+        Self { purpose: SelectionPurpose::Twin, ..self }
     }
 
     /// Returns a view that also requires clients to be able to authenticate at the next primary.
     /// Used for moves that no operator has just requested.
     pub(super) fn with_user_check(self, seen: &'a dyn FleetObservations) -> Self {
-        Self {
-            logins: Some(seen),
-            ..self
-        }
+        Self { logins: Some(seen), ..self }
     }
 
     /// Returns a blocker if clients of the current primary could not authenticate at this instance.
     fn lacks_users(self, address: Address) -> Option<String> {
         let users = InstanceSetup::locked_out_users(self.group, &self.logins?.setups(self.group)).remove(&address)?;
         let users = users.join(", ");
-        Some(format!(
-            "lacks users of the primary, or has different passwords for them: {users}"
-        ))
+        Some(format!("lacks users of the primary, or has different passwords for them: {users}"))
     }
 
     /// Classifies the replicas by the rules of a switchover that loses no write.
     pub(super) fn successors(self) -> Successors {
         let selection = self.with_planner_input(|input, memory| select(input, memory, self.purpose, self.now));
-        let unfit = selection
-            .ineligible
-            .iter()
-            .map(|(address, why)| (*address, why.to_string()));
-        let mut successors = Successors {
-            ineligible: unfit.collect(),
-            ..Successors::default()
-        };
+        let unfit = selection.ineligible.iter().map(|(address, why)| (*address, why.to_string()));
+        let mut successors = Successors { ineligible: unfit.collect(), ..Successors::default() };
         for address in selection.eligible {
             match self.lag(address).or_else(|| self.lacks_users(address)) {
                 Some(why) => _ = successors.ineligible.insert(address, why),
@@ -151,9 +129,7 @@ impl<'a> GroupView<'a> {
     /// Returns why a specific replica cannot take over, regardless of its region.
     pub(super) fn blocker(self, address: Address) -> Option<String> {
         let fault = self.fault(address).map(|fault| fault.to_string());
-        fault
-            .or_else(|| self.lag(address))
-            .or_else(|| self.lacks_users(address))
+        fault.or_else(|| self.lag(address)).or_else(|| self.lacks_users(address))
     }
 
     /// Returns a blocker if another instance, including the current primary, runs too old a release
@@ -200,9 +176,8 @@ impl<'a> GroupView<'a> {
             let link = || "its link to the primary is down".to_owned();
             return Some(needs_upgrade(self.group, self.seen, address).unwrap_or_else(link));
         }
-        let behind = self
-            .group
-            .replication_lag_bytes(address, |address| self.seen.get(&address)?.last_info.as_deref())?;
+        let behind =
+            self.group.replication_lag_bytes(address, |address| self.seen.get(&address)?.last_info.as_deref())?;
         (behind > LAG_BYTES_MAX).then(|| format!("lags by {} MiB", behind >> 20))
     }
 }
@@ -226,11 +201,7 @@ pub(super) fn incomplete_data_reason(
     address: Address,
 ) -> Option<Cow<'static, str>> {
     out_of_sync(group, seen, address).or_else(|| {
-        let info = seen
-            .get(&address)?
-            .last_info
-            .as_ref()
-            .filter(|_| address != group.primary)?;
+        let info = seen.get(&address)?.last_info.as_ref().filter(|_| address != group.primary)?;
         missing_keys(group, seen, address, info).map(|missing| missing.to_string().into())
     })
 }

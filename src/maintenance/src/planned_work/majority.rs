@@ -84,10 +84,7 @@ mod tests {
 
     #[test]
     fn nodes_that_are_down_or_known_by_a_host_name_count() {
-        let node = |host: &str| Node {
-            address: format!("{host}:26379"),
-            ..Node::default()
-        };
+        let node = |host: &str| Node { address: format!("{host}:26379"), ..Node::default() };
         let nodes = BTreeMap::from([(1, node("10.1.0.1")), (2, node("b")), (3, node("10.1.0.3"))]);
         let mut state = State::default();
         apply(&mut state, &Entry::new(Command::Nodes { nodes }, Timestamp(1)));

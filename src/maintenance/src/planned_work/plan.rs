@@ -255,10 +255,7 @@ impl DrainPlan {
         match self.one_copy {
             0 => {}
             1 => lines.push("  1 group has no healthy replica until the host is back".to_owned()),
-            some => lines.push(format!(
-                "  {} no healthy replica until the host is back",
-                count_have(some, "group")
-            )),
+            some => lines.push(format!("  {} no healthy replica until the host is back", count_have(some, "group"))),
         }
         if self.one_copy_shards > 0 {
             lines.push(format!(
@@ -287,12 +284,7 @@ impl DrainPlan {
                 format_duration(ms)
             ));
         }
-        lines.extend(
-            self.warnings
-                .iter()
-                .take(ROWS_SHOWN)
-                .map(|warning| format!("! {warning}")),
-        );
+        lines.extend(self.warnings.iter().take(ROWS_SHOWN).map(|warning| format!("! {warning}")));
         if self.warnings.len() > ROWS_SHOWN {
             lines.push(format!("! and {} more (--json)", self.warnings.len() - ROWS_SHOWN));
         }

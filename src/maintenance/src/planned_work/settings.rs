@@ -34,11 +34,7 @@ impl InstanceSettings {
         next: Address,
         all: &'a BTreeMap<Address, Self>,
     ) -> Vec<&'a Self> {
-        group
-            .successors()
-            .filter(|other| *other != next)
-            .filter_map(|other| all.get(&other))
-            .collect()
+        group.successors().filter(|other| *other != next).filter_map(|other| all.get(&other)).collect()
     }
 
     /// Returns a blocker if some of `primary`'s users could not authenticate here, or if this
@@ -46,15 +42,9 @@ impl InstanceSettings {
     pub fn lacks_users(&self, primary: &Self, others: &[&Self]) -> Option<String> {
         let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
         let is_open = own.allows_unauthenticated() && !wanted.allows_unauthenticated();
-        let all: Vec<_> = others
-            .iter()
-            .filter_map(|other| other.logins.as_ref())
-            .chain([own, wanted])
-            .collect();
-        let users = own
-            .locked_out(wanted, &all)
-            .into_iter()
-            .filter(|user| !is_open || *user != InstanceUsers::DEFAULT_USER);
+        let all: Vec<_> = others.iter().filter_map(|other| other.logins.as_ref()).chain([own, wanted]).collect();
+        let users =
+            own.locked_out(wanted, &all).into_iter().filter(|user| !is_open || *user != InstanceUsers::DEFAULT_USER);
         let users = users.collect::<Vec<_>>().join(", ");
         let open = is_open.then(|| "requires no authentication, but the primary does".to_owned());
         let lacks = (!users.is_empty())
@@ -65,11 +55,7 @@ impl InstanceSettings {
 
     /// Returns the number of replicas that the instance needs as this group's primary, however many it has.
     pub fn fixed_minimum(&self, group: &Group) -> u64 {
-        if group.manages_minimum() {
-            0
-        } else {
-            self.min_replicas_to_write
-        }
+        if group.manages_minimum() { 0 } else { self.min_replicas_to_write }
     }
 
     /// Returns why the instance would refuse writes or clients as a primary that needs `minimum` replicas. `copies` is the
@@ -86,21 +72,12 @@ impl InstanceSettings {
             (minimum >= copies).then(|| format!("has min-replicas-to-write {minimum}, but only {left} would be left"));
         let too_few = too_few.map(|why| (DrainBlockerKind::MinReplicas, why));
         let users = primary.and_then(|primary| self.lacks_users(primary, others));
-        too_few
-            .into_iter()
-            .chain(users.map(|why| (DrainBlockerKind::MissingUsers, why)))
-            .collect()
+        too_few.into_iter().chain(users.map(|why| (DrainBlockerKind::MissingUsers, why))).collect()
     }
 
     /// The settings to read, under the names that every Redis version accepts.
-    pub const NAMES: [&'static str; 6] = [
-        "save",
-        "appendonly",
-        "min-slaves-to-write",
-        "min-slaves-max-lag",
-        "repl-backlog-size",
-        "repl-backlog-ttl",
-    ];
+    pub const NAMES: [&'static str; 6] =
+        ["save", "appendonly", "min-slaves-to-write", "min-slaves-max-lag", "repl-backlog-size", "repl-backlog-ttl"];
 
     /// Parses the replies to `CONFIG GET` for each of [`Self::NAMES`], to INFO and to `ACL LIST`.
     /// `None` if a setting is missing or was refused.
@@ -130,9 +107,7 @@ impl InstanceSettings {
 
 /// Extracts a field from an INFO reply.
 pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
-    let mut lines = info
-        .split(|byte| *byte == b'\n')
-        .filter_map(|line| std::str::from_utf8(line).ok());
+    let mut lines = info.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.map(|value| value.trim_end_matches('\r'))
 }

@@ -36,10 +36,7 @@ impl ShardCheck<'_> {
     /// Adds the impact to the plan, and returns the blockers as kind, subject and reason.
     pub(super) fn run(mut self) -> Vec<(DrainBlockerKind, String, String)> {
         let (picture, name) = (self.input.snapshot, &self.input.cluster.name);
-        let here = picture
-            .nodes
-            .iter()
-            .filter(|(_, node)| self.hosts.contains(&node.address.ip));
+        let here = picture.nodes.iter().filter(|(_, node)| self.hosts.contains(&node.address.ip));
         let (mut shards, mut primaries) = (BTreeSet::new(), 0);
         for (id, node) in here {
             self.plan.instances += 1;
@@ -59,23 +56,14 @@ impl ShardCheck<'_> {
         };
         if !picture.has_majority_without(is_lost) {
             let drained = self.input.state.drains().filter(|(_, drain)| drain.is_active());
-            let away: BTreeSet<String> = drained
-                .map(|(host, _)| host)
-                .chain(self.hosts)
-                .map(ToString::to_string)
-                .collect();
+            let away: BTreeSet<String> =
+                drained.map(|(host, _)| host).chain(self.hosts).map(ToString::to_string).collect();
             let away = Vec::from_iter(away).join(" and ");
             let why = format!("without {away} it would have no majority of primaries");
-            self.found
-                .push((DrainBlockerKind::ShardMajority, name.to_string(), why));
+            self.found.push((DrainBlockerKind::ShardMajority, name.to_string(), why));
         }
-        let left_alone = self
-            .input
-            .state
-            .observe_only_reason(self.input.cluster)
-            .filter(|_| primaries > 0);
-        self.found
-            .extend(left_alone.map(|why| (DrainBlockerKind::LeftAlone, name.to_string(), why)));
+        let left_alone = self.input.state.observe_only_reason(self.input.cluster).filter(|_| primaries > 0);
+        self.found.extend(left_alone.map(|why| (DrainBlockerKind::LeftAlone, name.to_string(), why)));
         self.found
     }
 
@@ -88,10 +76,7 @@ impl ShardCheck<'_> {
         let what = format!("{} shard {shard}", input.cluster.name);
         let moves = self.is_away(primary);
         let replicas = ranked_candidates(&input, shard, ShardMovePurpose::Leave);
-        let elsewhere: Vec<_> = replicas
-            .into_iter()
-            .filter(|(_, node, _)| !self.is_away(node))
-            .collect();
+        let elsewhere: Vec<_> = replicas.into_iter().filter(|(_, node, _)| !self.is_away(node)).collect();
         let next = match elsewhere.first() {
             _ if !primary.is_up() => Err("its primary is not known to be up".to_owned()),
             _ if !moves => Ok(primary),
@@ -106,26 +91,17 @@ impl ShardCheck<'_> {
                 return false;
             }
         };
-        let copies = picture
-            .in_sync_replicas(shard)
-            .filter(|(_, node)| !self.is_away(node))
-            .count() as u64
-            + u64::from(!moves);
+        let copies =
+            picture.in_sync_replicas(shard).filter(|(_, node)| !self.is_away(node)).count() as u64 + u64::from(!moves);
         self.plan.one_copy_shards += u64::from(copies == 1);
         self.plan.shard_moves += u64::from(moves);
         self.plan.moves += u64::from(moves);
         let settings = self.settings.get(&next.address);
         let against = settings.map(|its| {
-            its.promotion_blockers(
-                its.min_replicas_to_write,
-                self.settings.get(&primary.address),
-                &[],
-                copies,
-            )
+            its.promotion_blockers(its.min_replicas_to_write, self.settings.get(&primary.address), &[], copies)
         });
         let against = against.into_iter().flatten();
-        self.found
-            .extend(against.map(|(kind, why)| (kind, what.clone(), format!("{} {why}", next.address))));
+        self.found.extend(against.map(|(kind, why)| (kind, what.clone(), format!("{} {why}", next.address))));
         true
     }
 }
@@ -167,18 +143,8 @@ impl ClusterRow {
     /// Builds the row from the cluster record and, if available, the leader's snapshot. `None` if
     /// no work is left.
     pub fn of(cluster: &RedisCluster, picture: Option<&RedisClusterSnapshot>) -> Option<Self> {
-        let place = |id| {
-            cluster
-                .nodes
-                .get(id)
-                .map_or_else(|| id.to_string(), |node| node.address.to_string())
-        };
-        let mut targets: BTreeMap<_, _> = cluster
-            .work
-            .wishes
-            .iter()
-            .map(|(shard, wish)| (*shard, &wish.to))
-            .collect();
+        let place = |id| cluster.nodes.get(id).map_or_else(|| id.to_string(), |node| node.address.to_string());
+        let mut targets: BTreeMap<_, _> = cluster.work.wishes.iter().map(|(shard, wish)| (*shard, &wish.to)).collect();
         targets.extend(cluster.work.moving.iter().map(|moving| (moving.shard, &moving.to)));
         let mut work = Vec::from_iter(match targets.first_key_value() {
             Some((shard, to)) if targets.len() == 1 => {
@@ -188,25 +154,14 @@ impl ClusterRow {
             None => None,
         });
         let replacing = cluster.work.replacing.iter();
-        work.extend(replacing.map(|one| {
-            format!(
-                "{} is replacing {} in shard {}",
-                one.spare_address, one.old_address, one.shard
-            )
-        }));
         work.extend(
-            cluster
-                .work
-                .recovery
-                .iter()
-                .map(|_| "a takeover is in progress".to_owned()),
+            replacing
+                .map(|one| format!("{} is replacing {} in shard {}", one.spare_address, one.old_address, one.shard)),
         );
+        work.extend(cluster.work.recovery.iter().map(|_| "a takeover is in progress".to_owned()));
         work.extend(cluster.work.slots.iter().map(|slots| {
             // Round down to ten percent, because a terminal prints this line again whenever it changes.
-            let (moved, all) = (
-                slots.moved.count(),
-                slots.moved.count() + slots.remaining_slots().count(),
-            );
+            let (moved, all) = (slots.moved.count(), slots.moved.count() + slots.remaining_slots().count());
             match (&slots.ends, moved * 10 / all.max(1) * 10) {
                 (Some(_), _) => format!("the {} is ending: its open slots are being closed", slots.goal),
                 (None, percent) if moved < all => {
@@ -231,10 +186,7 @@ impl ClusterRow {
 }
 
 pub(super) fn cluster_rows(state: &State) -> Vec<ClusterRow> {
-    state
-        .redis_clusters()
-        .filter_map(|cluster| ClusterRow::of(cluster, None))
-        .collect()
+    state.redis_clusters().filter_map(|cluster| ClusterRow::of(cluster, None)).collect()
 }
 
 #[cfg(test)]

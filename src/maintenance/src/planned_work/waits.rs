@@ -75,9 +75,7 @@ mod tests {
 
     fn state(planned_work: PlannedWorkMode) -> State {
         let mut state = State::default();
-        let command = Command::Planned {
-            change: PlannedWorkChange::Switch(planned_work),
-        };
+        let command = Command::Planned { change: PlannedWorkChange::Switch(planned_work) };
         apply(&mut state, &Entry::new(command, WALL));
         state
     }
@@ -87,10 +85,7 @@ mod tests {
         let waits = |state: &State| wait_reason(state, &group(), None, WALL);
         assert_eq!(waits(&State::default()), Some(WaitReason::Off));
         assert_eq!(waits(&state(PlannedWorkMode::Paused)), Some(WaitReason::Paused));
-        assert_eq!(
-            waits(&state(PlannedWorkMode::PausedUntil(Timestamp(1_001)))),
-            Some(WaitReason::Paused)
-        );
+        assert_eq!(waits(&state(PlannedWorkMode::PausedUntil(Timestamp(1_001)))), Some(WaitReason::Paused));
         assert_eq!(waits(&state(PlannedWorkMode::PausedUntil(WALL))), None);
         assert_eq!(waits(&state(PlannedWorkMode::On)), None);
     }
@@ -107,17 +102,8 @@ mod tests {
         assert_eq!(observed, Some(WaitReason::LeftAlone(UnmanagedReason::Observed)));
         const MAINTENANCE: AutoFailover = AutoFailover::OffUntil(Timestamp(1_001));
         let off = after(|group| group.config.automatic = MAINTENANCE);
-        assert_eq!(
-            off,
-            Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(MAINTENANCE)))
-        );
-        let outage = after(|group| {
-            group.outage = Some(Outage {
-                since: WALL,
-                votes: 2,
-                silent_ms: None,
-            })
-        });
+        assert_eq!(off, Some(WaitReason::LeftAlone(UnmanagedReason::FailoverOff(MAINTENANCE))));
+        let outage = after(|group| group.outage = Some(Outage { since: WALL, votes: 2, silent_ms: None }));
         assert_eq!(outage, Some(WaitReason::Outage));
         let foreign = wait_reason(&state, &group(), Some(ADDRESSES[2]), WALL);
         assert_eq!(foreign, Some(WaitReason::ForeignSentinel(ADDRESSES[2])));

@@ -187,10 +187,7 @@ pub struct PlannedWorkReconciler {
 impl PlannedWorkReconciler {
     /// Creates the state for a leadership that starts at `now`.
     pub fn new(now: Instant) -> Self {
-        Self {
-            since: now,
-            ..Self::default()
-        }
+        Self { since: now, ..Self::default() }
     }
 
     /// Returns the time of the next poll; `None` while there is no planned work.
@@ -379,11 +376,8 @@ impl PlannedWorkReconciler {
         (proxies_follow, shards): (bool, &HostShards),
         reasons: &mut GroupedReasons,
     ) {
-        let (mut is_ready, mut is_back, mut instances) = (
-            proxies_follow && shards.blockers.is_empty(),
-            shards.back == shards.nodes,
-            shards.nodes,
-        );
+        let (mut is_ready, mut is_back, mut instances) =
+            (proxies_follow && shards.blockers.is_empty(), shards.back == shards.nodes, shards.nodes);
         let (state, groups) = (fleet.state, fleet.state.groups_on(host));
         for group in groups.into_iter().filter_map(|id| state.group(id)) {
             let seen = fleet.seen.sightings(group.id);
@@ -466,10 +460,7 @@ impl PlannedWorkReconciler {
 
 /// Returns a group's members on a host, except those in quarantine.
 fn own_on(group: &Group, host: IpAddr) -> impl Iterator<Item = (&Address, &Member)> {
-    let members = group
-        .members
-        .iter()
-        .filter(move |(address, _)| group.is_on_host(**address, |ip| ip == host));
+    let members = group.members.iter().filter(move |(address, _)| group.is_on_host(**address, |ip| ip == host));
     members.filter(|(_, member)| member.quarantine.is_none())
 }
 

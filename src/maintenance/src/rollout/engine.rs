@@ -121,10 +121,7 @@ impl RolloutEngine {
             return RolloutStep::Idle;
         };
         if self.begun != rollout.begun {
-            *self = Self {
-                begun: rollout.begun,
-                ..Self::default()
-            };
+            *self = Self { begun: rollout.begun, ..Self::default() };
         }
         if self.fault.is_none() {
             self.fault = self.fallen(look);
@@ -175,17 +172,10 @@ impl RolloutEngine {
         self.tried.insert(address);
         let reason = match changed {
             SettingsUpdateResult::Set(saved) => {
-                let saved = if saved.is_ok() {
-                    &mut self.saved
-                } else {
-                    &mut self.unsaved
-                };
+                let saved = if saved.is_ok() { &mut self.saved } else { &mut self.unsaved };
                 saved.insert(address);
                 if self.well.remove(&address) {
-                    let watched = UnconfirmedChange {
-                        group: group.clone(),
-                        since: now,
-                    };
+                    let watched = UnconfirmedChange { group: group.clone(), since: now };
                     self.watched.insert(address, watched);
                 }
                 return;
@@ -224,14 +214,10 @@ impl RolloutEngine {
                     let members = group.instances();
                     // Spares make a poor canary: they have no clients, so a harmful value would hardly show.
                     let is_well = group.primary().is_some()
-                        && members
-                            .iter()
-                            .all(|address| matches!(health(address), RolloutHealth::Healthy));
+                        && members.iter().all(|address| matches!(health(address), RolloutHealth::Healthy));
                     let is_ill = |address: &&Address| matches!(health(address), RolloutHealth::Unhealthy(_));
-                    let first = || CanaryGroup {
-                        group: group.name(),
-                        ill: members.iter().filter(is_ill).copied().collect(),
-                    };
+                    let first =
+                        || CanaryGroup { group: group.name(), ill: members.iter().filter(is_ill).copied().collect() };
                     if is_well {
                         chosen = Some(first());
                         break;
@@ -316,10 +302,7 @@ impl RolloutEngine {
     fn change(&mut self, look: &RolloutView<'_>, groups: Vec<RolloutTarget>) -> RolloutStep {
         for group in &groups {
             let is_well = |address: &&Address| {
-                matches!(
-                    health(look, group, **address, Instant::default()),
-                    RolloutHealth::Healthy
-                )
+                matches!(health(look, group, **address, Instant::default()), RolloutHealth::Healthy)
             };
             self.well.extend(group.instances().iter().filter(is_well));
         }
@@ -365,11 +348,7 @@ impl RolloutEngine {
                 // The change may have caused the failover, so keep watching the instance until that is over.
                 return true;
             }
-            let is_down = || {
-                group
-                    .health(look.sightings, *address)
-                    .is_some_and(|health| health.is_down)
-            };
+            let is_down = || group.health(look.sightings, *address).is_some_and(|health| health.is_down);
             match health(look, group, *address, watched.since.plus(SETTLE_MS)) {
                 RolloutHealth::Healthy => return false,
                 // After a change of primary the replicas reconnect, which is no fault of the new settings.
@@ -402,11 +381,7 @@ pub fn may_change(
 }
 
 fn stopped(group: &RolloutTarget, instance: Address, reason: &str) -> RolloutStage {
-    RolloutStage::Stopped {
-        group: group.name(),
-        instance,
-        reason: reason.into(),
-    }
+    RolloutStage::Stopped { group: group.name(), instance, reason: reason.into() }
 }
 
 /// Returns an instance of the canary group that has become unhealthy. Ignores the group during a
@@ -415,10 +390,7 @@ fn ill(look: &RolloutView<'_>, group: &RolloutTarget, first: &CanaryGroup) -> Op
     if group.is_failing_over() {
         return None;
     }
-    let mut members = group
-        .instances()
-        .into_iter()
-        .filter(|address| !first.ill.contains(address));
+    let mut members = group.instances().into_iter().filter(|address| !first.ill.contains(address));
     members.find_map(|address| match health(look, group, address, Instant::default()) {
         RolloutHealth::Unhealthy(reason) => Some((address, reason)),
         RolloutHealth::Healthy | RolloutHealth::Unknown => None,

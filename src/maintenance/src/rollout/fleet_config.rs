@@ -86,8 +86,7 @@ impl ConfigSurvey {
 
     /// Adds an instance that was unreachable or refused the query.
     pub fn add_failure(&mut self, place: &SurveyedInstance, reason: &str) {
-        self.silent
-            .push(format!("{} ({}): {reason}", place.address, place.group));
+        self.silent.push(format!("{} ({}): {reason}", place.address, place.group));
     }
 
     /// Returns the report.
@@ -97,8 +96,7 @@ impl ConfigSurvey {
             let value = |(value, mut row): (String, ValueRow)| {
                 row.value = shown(&name, &value);
                 // Sort for a stable report: instances reply in any order.
-                row.places
-                    .sort_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
+                row.places.sort_by(|one, other| (&one.group, one.address).cmp(&(&other.group, other.address)));
                 row
             };
             let mut values: Vec<ValueRow> = values.into_iter().map(value).collect();
@@ -156,9 +154,7 @@ mod tests {
     fn survey(instances: &[&[(&str, &str)]]) -> FleetConfig {
         let mut survey = ConfigSurvey::default();
         for (port, settings) in (1..).zip(instances) {
-            let settings = settings
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             survey.add(&place(port), settings.collect());
         }
         survey.finish()
@@ -166,18 +162,8 @@ mod tests {
 
     #[test]
     fn values_that_differ_are_listed_with_their_instances() {
-        let one: &[(&str, &str)] = &[
-            ("maxmemory", "13421772800"),
-            ("save", "3600 1"),
-            ("timeout", "0"),
-            ("port", "1"),
-        ];
-        let other: &[(&str, &str)] = &[
-            ("maxmemory", "17179869184"),
-            ("save", ""),
-            ("timeout", "0"),
-            ("port", "2"),
-        ];
+        let one: &[(&str, &str)] = &[("maxmemory", "13421772800"), ("save", "3600 1"), ("timeout", "0"), ("port", "1")];
+        let other: &[(&str, &str)] = &[("maxmemory", "17179869184"), ("save", ""), ("timeout", "0"), ("port", "2")];
         let found = survey(&[one, other, one]);
         assert_eq!((found.instances, found.same), (3, 1), "the port is no difference");
         let rows = found.settings.iter().flat_map(|row| {
@@ -186,23 +172,14 @@ mod tests {
         });
         assert_eq!(
             rows.collect::<Vec<_>>(),
-            [
-                "maxmemory 12800mb 2",
-                "maxmemory 16gb 1",
-                "save 3600 1 2",
-                "save (empty) 1"
-            ]
+            ["maxmemory 12800mb 2", "maxmemory 16gb 1", "save 3600 1 2", "save (empty) 1"]
         );
         assert_eq!(found.settings[0].values[1].places, [place(2)]);
     }
 
     #[test]
     fn a_secret_is_seen_to_differ_and_not_shown() {
-        let found = survey(&[
-            &[("masterauth", "geheim")],
-            &[("masterauth", "secret")],
-            &[("masterauth", "geheim")],
-        ]);
+        let found = survey(&[&[("masterauth", "geheim")], &[("masterauth", "secret")], &[("masterauth", "geheim")]]);
         let text = serde_json::to_string(&found).unwrap();
         assert!(text.contains("masterauth") && text.contains(HIDDEN), "{text}");
         let digest: String = Md5::digest("geheim").iter().map(|byte| format!("{byte:02x}")).collect();

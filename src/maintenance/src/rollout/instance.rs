@@ -155,8 +155,7 @@ impl SettingsCache {
     ) -> Vec<(InstanceConnectInfo, Arc<DesiredSettings>)> {
         let shards = Vec::from_iter(state.redis_clusters().flat_map(RolloutTarget::of_cluster));
         let of_shards = BTreeSet::from_iter(shards.iter().flat_map(RolloutTarget::instances));
-        self.instances
-            .retain(|address, _| state.group_at(*address).is_some() || of_shards.contains(address));
+        self.instances.retain(|address, _| state.group_at(*address).is_some() || of_shards.contains(address));
         self.silenced.retain(|_, (since, _)| now.since(*since) < AWAY_MS);
         let mut due = Vec::new();
         for group in state.groups().cloned().map(RolloutTarget::Group).chain(shards) {

@@ -70,16 +70,11 @@ impl SettingsReport {
         let mut settings: BTreeMap<&str, CountWithExamples> = BTreeMap::new();
         let mut left_alone: BTreeMap<String, CountWithExamples> = BTreeMap::new();
         // Move the unsaved instances out of the rollout record, so that the report lists them only once.
-        let were_unsaved = report
-            .rollout
-            .as_mut()
-            .map(|rollout| std::mem::take(&mut rollout.unsaved));
+        let were_unsaved = report.rollout.as_mut().map(|rollout| std::mem::take(&mut rollout.unsaved));
         let were_unsaved = were_unsaved.unwrap_or_default();
         for group in RolloutTarget::all(look.state) {
             let (all, name) = (group.instances(), group.name());
-            report
-                .unsaved
-                .extend(all.iter().filter(|address| were_unsaved.contains(address)));
+            report.unsaved.extend(all.iter().filter(|address| were_unsaved.contains(address)));
             let wanted = group.desired(look.desired);
             if wanted.is_empty() {
                 continue;

@@ -46,12 +46,7 @@ impl RolloutTarget {
 
     pub fn named(state: &State, name: &GroupName) -> Option<Self> {
         let group = state.group_named(name.as_str()).cloned().map(Self::Group);
-        group.or_else(|| {
-            state
-                .redis_clusters()
-                .flat_map(Self::of_cluster)
-                .find(|shard| shard.name() == *name)
-        })
+        group.or_else(|| state.redis_clusters().flat_map(Self::of_cluster).find(|shard| shard.name() == *name))
     }
 
     /// Returns this target as `state` has it.
@@ -112,9 +107,7 @@ impl RolloutTarget {
             Self::Group(group) => Some(group.primary),
             Self::Shard(cluster, shard) => {
                 let mut nodes = cluster.nodes.values();
-                nodes
-                    .find(|node| node.is_primary && node.shard == *shard)
-                    .map(|node| node.address)
+                nodes.find(|node| node.is_primary && node.shard == *shard).map(|node| node.address)
             }
         }
     }
@@ -135,8 +128,7 @@ impl RolloutTarget {
                         && state.other_owner(cluster, address, &its.view.id).is_none())
                     .then_some(its)
                 };
-                node.or_else(spare)
-                    .is_some_and(|its| its.instance_info.run_id == *process)
+                node.or_else(spare).is_some_and(|its| its.instance_info.run_id == *process)
             }),
         }
     }
@@ -164,10 +156,7 @@ impl RolloutTarget {
                 permit_for_group(group, foreign.first().copied(), wall)
             }
             Self::Shard(cluster, shard) => {
-                let Some(picture) = sightings
-                    .redis_cluster(&cluster.name)
-                    .filter(|_| !self.is_failing_over())
-                else {
+                let Some(picture) = sightings.redis_cluster(&cluster.name).filter(|_| !self.is_failing_over()) else {
                     return RolloutPermit::Later;
                 };
                 let primary = shard.and_then(|shard| picture.primary(shard));
@@ -187,10 +176,7 @@ impl RolloutTarget {
                 let mut joining = group.members.iter().filter(|(_, member)| member.joining);
                 joining.any(|(address, _)| self.health(sightings, *address).is_some_and(|health| !health.is_down))
             }
-            Self::Shard(..) => self
-                .instances()
-                .into_iter()
-                .any(|address| self.health(sightings, address).is_none()),
+            Self::Shard(..) => self.instances().into_iter().any(|address| self.health(sightings, address).is_none()),
         }
     }
 
@@ -209,11 +195,7 @@ impl RolloutTarget {
         let picture = sightings.redis_cluster(&cluster.name)?;
         let report = match picture.node_at(address) {
             Some((_, node)) if node.unreachable_ms().is_some_and(|ms| ms < SILENT_MS) => {
-                return Some(InstanceHealth {
-                    is_down: false,
-                    refuses_clients: false,
-                    info: None,
-                });
+                return Some(InstanceHealth { is_down: false, refuses_clients: false, info: None });
             }
             Some((_, node)) => node.report(),
             None => picture.outside.get(&address)?.as_deref().ok(),
@@ -250,11 +232,6 @@ pub fn is_selected(state: &State, only: &[String], group: &Group) -> bool {
 pub fn instances(group: &Group) -> Vec<Address> {
     let replicas = group.replicas().map(|(address, _)| *address);
     let all = replicas.chain(std::iter::once(group.primary));
-    let is_ours = |address: &Address| {
-        group
-            .members
-            .get(address)
-            .is_some_and(|member| member.quarantine.is_none())
-    };
+    let is_ours = |address: &Address| group.members.get(address).is_some_and(|member| member.quarantine.is_none());
     all.filter(is_ours).collect()
 }

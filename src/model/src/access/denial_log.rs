@@ -46,12 +46,7 @@ impl Denial {
     /// Creates a denial, truncating `object` and `user` to the stored length.
     pub fn new(reason: DenialReason, object: &[u8], user: &[u8], client: String) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).into_owned();
-        Self {
-            reason,
-            object: text(object),
-            user: text(user),
-            client,
-        }
+        Self { reason, object: text(object), user: text(user), client }
     }
 }
 
@@ -77,10 +72,7 @@ impl DenialLog {
                 && (known.reason, &known.object, &known.user) == (denial.reason, &denial.object, &denial.user)
         };
         let known = self.0.iter().take(SEARCHED_MAX).position(same);
-        let count = known
-            .and_then(|index| self.0.remove(index))
-            .map_or(0, |known| known.count)
-            + 1;
+        let count = known.and_then(|index| self.0.remove(index)).map_or(0, |known| known.count) + 1;
         self.0.push_front(LoggedDenial { denial, count, at: now });
         self.0.truncate(ENTRIES_MAX);
     }
@@ -108,11 +100,7 @@ mod tests {
         for (object, at) in [("a", 1), ("b", 2), ("a", 3), ("a", 60_003), ("a", 120_004)] {
             log.record(denial(object), Instant(at));
         }
-        let shown: Vec<_> = log
-            .latest(9)
-            .into_iter()
-            .map(|one| (one.denial.object, one.count))
-            .collect();
+        let shown: Vec<_> = log.latest(9).into_iter().map(|one| (one.denial.object, one.count)).collect();
         let expected = [("a", 1), ("a", 3), ("b", 1)].map(|(object, count)| (object.to_owned(), count));
         assert_eq!(shown, expected);
         log.clear();

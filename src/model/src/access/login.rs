@@ -46,11 +46,7 @@ impl AuthState {
     /// `RESET`.
     pub fn initial(users: &Users) -> Self {
         let user = users.default_user();
-        if user.is_open() {
-            Self::User(UserIdentity::new(UserName::default(), user))
-        } else {
-            Self::Required
-        }
+        if user.is_open() { Self::User(UserIdentity::new(UserName::default(), user)) } else { Self::Required }
     }
 
     /// Returns the state after the set of users has changed.
@@ -102,11 +98,7 @@ impl UserIdentity {
         Self {
             name,
             created: user.created,
-            proof: if user.nopass {
-                AuthMethod::NoPassword
-            } else {
-                AuthMethod::Password
-            },
+            proof: if user.nopass { AuthMethod::NoPassword } else { AuthMethod::Password },
         }
     }
 
@@ -127,10 +119,7 @@ mod tests {
         let mut users = Users::default();
         for (name, line, created) in lines {
             let name = UserName::new(name).unwrap();
-            let rules: Vec<AclRule> = line
-                .split(' ')
-                .map(|rule| AclRule::new(rule.as_bytes()).unwrap())
-                .collect();
+            let rules: Vec<AclRule> = line.split(' ').map(|rule| AclRule::new(rule.as_bytes()).unwrap()).collect();
             let mut user = users.preview_rules(&name, &rules, &PermissiveVocabulary).unwrap();
             user.created = *created;
             users.put(name, user);
@@ -139,10 +128,7 @@ mod tests {
     }
 
     fn stays(login: &AuthState, users: &Users, channels: &[&str]) -> bool {
-        let channels: Vec<Bytes> = channels
-            .iter()
-            .map(|channel| Bytes::from((*channel).to_owned()))
-            .collect();
+        let channels: Vec<Bytes> = channels.iter().map(|channel| Bytes::from((*channel).to_owned())).collect();
         login.may_stay_connected(users, channels.iter(), [].iter())
     }
 
@@ -155,32 +141,19 @@ mod tests {
         assert_eq!(AuthState::initial(&closed), AuthState::Required);
         assert_eq!(AuthState::Required.revalidate(&open), login);
         let joe = users(&[("joe", "on >x", 7)]);
-        let login = AuthState::User(UserIdentity::new(
-            UserName::new("joe").unwrap(),
-            joe.get("joe").unwrap(),
-        ));
+        let login = AuthState::User(UserIdentity::new(UserName::new("joe").unwrap(), joe.get("joe").unwrap()));
         assert!(login.is_password_authenticated());
         assert_eq!(login.clone().revalidate(&joe), login);
         assert_eq!(login.clone().revalidate(&open), AuthState::Deleted);
-        assert_eq!(
-            login.revalidate(&users(&[("joe", "on >x", 9)])),
-            AuthState::Deleted,
-            "another joe"
-        );
+        assert_eq!(login.revalidate(&users(&[("joe", "on >x", 9)])), AuthState::Deleted, "another joe");
     }
 
     #[test]
     fn a_connection_ends_when_a_channel_is_taken_away() {
         let before = users(&[("joe", "on >x &a*", 7)]);
-        let login = AuthState::User(UserIdentity::new(
-            UserName::new("joe").unwrap(),
-            before.get("joe").unwrap(),
-        ));
+        let login = AuthState::User(UserIdentity::new(UserName::new("joe").unwrap(), before.get("joe").unwrap()));
         assert!(stays(&login, &before, &["ab"]));
-        assert!(
-            stays(&login, &users(&[("joe", "off &ab", 7)]), &["ab"]),
-            "switched off, and still there"
-        );
+        assert!(stays(&login, &users(&[("joe", "off &ab", 7)]), &["ab"]), "switched off, and still there");
         assert!(!stays(&login, &users(&[("joe", "on &b", 7)]), &["ab"]));
         assert!(stays(&login, &users(&[("joe", "on &b", 7)]), &[]));
         assert!(!stays(&login, &Users::default(), &[]));

@@ -17,10 +17,7 @@ pub struct PasswordHash(Arc<str>);
 
 impl PasswordHash {
     pub fn of(password: &[u8]) -> Self {
-        let digits: String = Sha256::digest(password)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let digits: String = Sha256::digest(password).iter().map(|byte| format!("{byte:02x}")).collect();
         Self(digits.into())
     }
 
@@ -37,10 +34,7 @@ impl PasswordHash {
     /// Whether this hash is in `known`. Runs in constant time for a given length of `known`.
     pub fn is_among(&self, known: &[Self]) -> bool {
         let equals = |one: &Self| one.0.as_bytes().ct_eq(self.0.as_bytes());
-        known
-            .iter()
-            .fold(Choice::from(0), |found, one| found | equals(one))
-            .into()
+        known.iter().fold(Choice::from(0), |found, one| found | equals(one)).into()
     }
 }
 
@@ -71,11 +65,7 @@ mod tests {
     fn any_of_several_passwords_is_found() {
         let known = ["a", "b", "c"].map(|password| PasswordHash::of(password.as_bytes()));
         for (password, found) in [("a", true), ("b", true), ("c", true), ("d", false), ("", false)] {
-            assert_eq!(
-                PasswordHash::of(password.as_bytes()).is_among(&known),
-                found,
-                "{password}"
-            );
+            assert_eq!(PasswordHash::of(password.as_bytes()).is_among(&known), found, "{password}");
         }
         assert!(!PasswordHash::of(b"a").is_among(&[]));
     }

@@ -68,11 +68,7 @@ impl AclRule {
 
     /// Returns the rule for use in messages, with anything that may be a password redacted.
     pub fn masked(&self) -> &str {
-        if self.0.starts_with(['#', '!']) {
-            "******"
-        } else {
-            &self.0
-        }
+        if self.0.starts_with(['#', '!']) { "******" } else { &self.0 }
     }
 }
 
@@ -143,11 +139,7 @@ pub struct PermissiveVocabulary;
 
 impl AclVocabulary for PermissiveVocabulary {
     fn command(&self, name: &str) -> Option<CommandKind> {
-        Some(if name.contains('|') {
-            CommandKind::Subcommand
-        } else {
-            CommandKind::Container
-        })
+        Some(if name.contains('|') { CommandKind::Subcommand } else { CommandKind::Container })
     }
 
     fn has_category(&self, _name: &str) -> bool {
@@ -159,11 +151,7 @@ impl AclVocabulary for PermissiveVocabulary {
 pub(super) fn check_command(sign: &str, name: &str, vocabulary: &dyn AclVocabulary) -> Result<(), AclRuleError> {
     let known = |name: &str| vocabulary.command(name).ok_or(AclRuleError::UnknownCommand);
     if let Some(category) = name.strip_prefix('@') {
-        return if vocabulary.has_category(category) {
-            Ok(())
-        } else {
-            Err(AclRuleError::UnknownCommand)
-        };
+        return if vocabulary.has_category(category) { Ok(()) } else { Err(AclRuleError::UnknownCommand) };
     }
     let Some((container, word)) = name.rsplit_once('|').filter(|_| sign == "+") else {
         return known(name).map(|_| ());
@@ -190,16 +178,8 @@ mod tests {
             assert_eq!(format!("{rule:?}"), "******");
             assert_eq!(AclRule::from(argument.to_owned()), rule);
         }
-        assert_eq!(
-            AclRule::new(b"#hush").unwrap().masked(),
-            "******",
-            "a password by mistake"
-        );
-        assert_eq!(
-            AclRule::new(b">\xff").unwrap().as_str().len(),
-            65,
-            "passwords may be binary"
-        );
+        assert_eq!(AclRule::new(b"#hush").unwrap().masked(), "******", "a password by mistake");
+        assert_eq!(AclRule::new(b">\xff").unwrap().as_str().len(), 65, "passwords may be binary");
         assert_eq!(AclRule::new(b"&\xff"), Err(AclRuleError::Syntax));
     }
 

@@ -89,21 +89,13 @@ impl<T> Default for Patterns<T> {
 
 impl Default for Selector {
     fn default() -> Self {
-        Self {
-            keys: Patterns::default(),
-            channels: Patterns::default(),
-            commands: vec![NO_COMMANDS.to_owned()],
-        }
+        Self { keys: Patterns::default(), channels: Patterns::default(), commands: vec![NO_COMMANDS.to_owned()] }
     }
 }
 
 impl Selector {
     pub(super) fn unlimited() -> Self {
-        Self {
-            keys: Patterns::All,
-            channels: Patterns::All,
-            commands: vec![ALL_COMMANDS.to_owned()],
-        }
+        Self { keys: Patterns::All, channels: Patterns::All, commands: vec![ALL_COMMANDS.to_owned()] }
     }
 
     pub(super) fn parse(inside: &str, vocabulary: &dyn AclVocabulary) -> Result<Self, AclRuleError> {
@@ -219,11 +211,8 @@ impl Selector {
                 arguments.push(argument);
             }
         }
-        let given = |argument: &&str| {
-            subject
-                .argument
-                .is_some_and(|given| given.eq_ignore_ascii_case(argument.as_bytes()))
-        };
+        let given =
+            |argument: &&str| subject.argument.is_some_and(|given| given.eq_ignore_ascii_case(argument.as_bytes()));
         allowed || arguments.iter().any(given)
     }
 
@@ -254,11 +243,7 @@ impl Selector {
 /// Formats the selector as in a `user` line of a Redis configuration file.
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let reset = if self.channels == Patterns::All {
-            ""
-        } else {
-            "resetchannels"
-        };
+        let reset = if self.channels == Patterns::All { "" } else { "resetchannels" };
         let parts = [self.keys(), reset.to_owned(), self.channels(), self.commands()];
         f.write_str(&joined(parts.into_iter().filter(|part| !part.is_empty())))
     }
@@ -283,9 +268,5 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
 /// ACL line.
 fn checked(pattern: &str) -> Result<String, AclRuleError> {
     let odd = |letter: char| letter.is_whitespace() || letter.is_control();
-    if pattern.contains(odd) {
-        Err(AclRuleError::Syntax)
-    } else {
-        Ok(pattern.to_owned())
-    }
+    if pattern.contains(odd) { Err(AclRuleError::Syntax) } else { Ok(pattern.to_owned()) }
 }

@@ -52,12 +52,7 @@ impl PayloadSanitization {
 impl User {
     /// Returns the default user in its initial state: no password and all permissions.
     pub fn unrestricted() -> Self {
-        Self {
-            enabled: true,
-            nopass: true,
-            root: Selector::unlimited(),
-            ..Self::default()
-        }
+        Self { enabled: true, nopass: true, root: Selector::unlimited(), ..Self::default() }
     }
 
     /// Whether the user is enabled and needs no password. For the default user, connections then
@@ -85,11 +80,7 @@ impl User {
             "resetpass" => (self.nopass, self.passwords) = (false, Vec::new()),
             "clearselectors" => self.selectors.clear(),
             "reset" => {
-                *self = Self {
-                    payload: PayloadSanitization::Sanitize,
-                    created: self.created,
-                    ..Self::default()
-                };
+                *self = Self { payload: PayloadSanitization::Sanitize, created: self.created, ..Self::default() };
             }
             _ => return self.apply_other(rule, vocabulary),
         }
@@ -174,8 +165,6 @@ impl fmt::Display for User {
             write!(f, " #{}", hash.as_str())?;
         }
         write!(f, " {}", self.root)?;
-        self.selectors
-            .iter()
-            .try_for_each(|selector| write!(f, " ({selector})"))
+        self.selectors.iter().try_for_each(|selector| write!(f, " ({selector})"))
     }
 }

@@ -53,9 +53,7 @@ impl Users {
     /// Returns all users by name, including the default user.
     pub fn all(&self) -> BTreeMap<UserName, &Arc<User>> {
         let set = self.0.iter().map(|(name, user)| (name.clone(), user));
-        std::iter::once((UserName::default(), self.default_user()))
-            .chain(set)
-            .collect()
+        std::iter::once((UserName::default(), self.default_user())).chain(set).collect()
     }
 
     /// Returns the explicitly configured users with their names.
@@ -84,10 +82,8 @@ impl Users {
         }
         let mut user = known.map(|user| user.as_ref().clone()).unwrap_or_default();
         for rule in rules {
-            user.apply(rule, vocabulary).map_err(|fault| SetUserError::Rule {
-                rule: rule.masked().to_owned(),
-                fault,
-            })?;
+            user.apply(rule, vocabulary)
+                .map_err(|fault| SetUserError::Rule { rule: rule.masked().to_owned(), fault })?;
         }
         if user.size() > USER_BYTES_MAX {
             return Err(SetUserError::TooLong);

@@ -12,11 +12,7 @@ impl Group {
             return None;
         }
         let region = region_of(address);
-        let is_trusted = |bridge: &Address| {
-            self.members
-                .get(bridge)
-                .is_some_and(|member| member.quarantine.is_none())
-        };
+        let is_trusted = |bridge: &Address| self.members.get(bridge).is_some_and(|member| member.quarantine.is_none());
         let is_its = |bridge: &&Address| **bridge != address && region_of(**bridge) == region && is_trusted(bridge);
         let is_abroad = !region.is_empty() && region != region_of(self.primary);
         self.bridges.iter().find(is_its).copied().filter(|_| is_abroad)
@@ -41,8 +37,7 @@ impl Group {
 
     /// Returns the bridge that a replica replicates from, if any.
     pub fn upstream_bridge(&self, info: &InstanceInfo) -> Option<Address> {
-        self.upstream_replica(info)
-            .filter(|followed| self.bridges.contains(followed))
+        self.upstream_replica(info).filter(|followed| self.bridges.contains(followed))
     }
 
     /// Whether a replica is configured to replicate from the keeper, regardless of link state.
@@ -153,11 +148,8 @@ mod tests {
         (of_primary.primary_offset, of_primary.replicas) = (1_000, line(BRIDGE, 900));
         let mut of_bridge = healthy_info("b", Role::Replica);
         (of_bridge.primary_offset, of_bridge.replicas) = (950, line(OTHER, 930));
-        let facts_of = |address| {
-            [(PRIMARY, &of_primary), (BRIDGE, &of_bridge)]
-                .into_iter()
-                .find(|(at, _)| *at == address)
-        };
+        let facts_of =
+            |address| [(PRIMARY, &of_primary), (BRIDGE, &of_bridge)].into_iter().find(|(at, _)| *at == address);
         let facts_of = |address| facts_of(address).map(|(_, info)| info);
         assert_eq!(group.replication_lag_bytes(BRIDGE, facts_of), Some(100));
         assert_eq!(group.replication_lag_bytes(OTHER, facts_of), Some(120));

@@ -118,10 +118,7 @@ impl GroupConfig {
     pub fn unmanaged_reason(&self, wall: Timestamp) -> Option<UnmanagedReason> {
         match self.mode {
             GroupMode::Observe => Some(UnmanagedReason::Observed),
-            GroupMode::Manage => self
-                .automatic
-                .is_off(wall)
-                .then_some(UnmanagedReason::FailoverOff(self.automatic)),
+            GroupMode::Manage => self.automatic.is_off(wall).then_some(UnmanagedReason::FailoverOff(self.automatic)),
         }
     }
 

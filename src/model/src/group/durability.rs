@@ -109,21 +109,14 @@ impl WriteMinimum {
 
     /// Returns the names and values with which a primary requires so many replicas; for 0, Redis's defaults.
     pub fn settings(replicas: u32) -> [(&'static str, u32); 2] {
-        let max_lag_s = if replicas == 0 {
-            Self::REDIS_DEFAULT_MAX_LAG_S
-        } else {
-            Self::MAX_LAG_S
-        };
+        let max_lag_s = if replicas == 0 { Self::REDIS_DEFAULT_MAX_LAG_S } else { Self::MAX_LAG_S };
         [(Self::NAMES[0], replicas), (Self::NAMES[1], max_lag_s)]
     }
 
     /// Returns how many replicas must have acknowledged within [`Self::MAX_LAG_S`] for a write to be accepted.
     pub fn in_force(self) -> u32 {
         match self {
-            Self::Is {
-                replicas,
-                max_lag_s: 1..=Self::MAX_LAG_S,
-            } => replicas,
+            Self::Is { replicas, max_lag_s: 1..=Self::MAX_LAG_S } => replicas,
             _ => 0,
         }
     }
@@ -140,11 +133,7 @@ impl Group {
     /// Returns whether the writes that only this instance had may include confirmed ones; `None` without `confirming-replicas`.
     pub fn confirmed_loss_of(&self, instance: Address) -> Option<ConfirmedLoss> {
         let is_covered = self.active_durability()?.covered.contains(&instance);
-        Some(if is_covered {
-            ConfirmedLoss::None
-        } else {
-            ConfirmedLoss::Possible
-        })
+        Some(if is_covered { ConfirmedLoss::None } else { ConfirmedLoss::Possible })
     }
 
     /// Returns the record of a group that has `confirming-replicas`. Without the setting a record only remains to clean up.
@@ -165,7 +154,6 @@ impl Group {
     /// Whether an instance may be pointed at the primary: the log must know it first, if it could confirm writes. After a restore, the
     /// recorded primary may be one that has been replaced, and must stay without replicas.
     pub fn may_attach(&self, address: Address) -> bool {
-        self.active_durability()
-            .is_none_or(|record| !self.unproven && record.confirmers.contains_key(&address))
+        self.active_durability().is_none_or(|record| !self.unproven && record.confirmers.contains_key(&address))
     }
 }

@@ -17,11 +17,8 @@ pub struct InitialDefaults(SettingOverrides);
 impl InitialDefaults {
     /// Returns the values that `cfgserver init` gives a new cluster.
     pub fn recommended() -> Self {
-        let timings = vec![
-            Setting::DownAfterMs(5_000),
-            Setting::RefusedAfterMs(1_000),
-            Setting::BusyDownAfterMs(30_000),
-        ];
+        let timings =
+            vec![Setting::DownAfterMs(5_000), Setting::RefusedAfterMs(1_000), Setting::BusyDownAfterMs(30_000)];
         Self(timings.into())
     }
 
@@ -51,9 +48,7 @@ impl InitialDefaults {
             own.has(DOWN_AFTER.name) || inherited.any(|setting| matches!(setting, Setting::DownAfterMs(_)));
         let mut initial = self.0.clone();
         if has_down_after {
-            initial
-                .settings
-                .retain(|setting| !matches!(setting, Setting::BusyDownAfterMs(_)));
+            initial.settings.retain(|setting| !matches!(setting, Setting::BusyDownAfterMs(_)));
         }
         initial
     }
@@ -95,12 +90,7 @@ impl FromStr for InitialDefaults {
 
 /// Parses one `KEY=VALUE`.
 fn timing(assignment: &str) -> Result<Setting, String> {
-    let expected = || {
-        format!(
-            "expected KEY=MS, with one of {}",
-            TIMINGS.map(|row| row.name).join(", ")
-        )
-    };
+    let expected = || format!("expected KEY=MS, with one of {}", TIMINGS.map(|row| row.name).join(", "));
     let (name, value) = assignment.split_once('=').ok_or_else(expected)?;
     let mut rows = TIMINGS.into_iter();
     let row = rows.find(|row| row.name == name.trim()).ok_or_else(expected)?;
@@ -110,8 +100,7 @@ fn timing(assignment: &str) -> Result<Setting, String> {
     // The limit is that of `SENTINEL SET`, which reads a signed number.
     let ms = value.trim().parse::<i64>().ok().and_then(|ms| u64::try_from(ms).ok());
     let ms = ms.filter(|ms| *ms >= least);
-    ms.map(set)
-        .ok_or_else(|| format!("{} must be a whole number of at least {least}", row.name))
+    ms.map(set).ok_or_else(|| format!("{} must be a whole number of at least {least}", row.name))
 }
 
 impl fmt::Display for InitialDefaults {

@@ -71,8 +71,7 @@ impl Membership {
     /// Drops the host names of instances that neither join nor have left.
     pub fn forget_unused_names(&mut self) {
         let (joining, left) = (&self.joining, &self.left);
-        self.hosts
-            .retain(|address, _| joining.contains_key(address) || left.contains_key(address));
+        self.hosts.retain(|address, _| joining.contains_key(address) || left.contains_key(address));
     }
 
     /// Whether an instance has yet to join or to leave.

@@ -99,10 +99,7 @@ mod tests {
                 "has keys that this group never had; if it belongs to g, this deletes its keys and adds it".to_owned(),
                 QuarantineKind::ForeignKeys,
             ),
-            (
-                "its data belongs to group 'other'".to_owned(),
-                QuarantineKind::ForeignKeys,
-            ),
+            ("its data belongs to group 'other'".to_owned(), QuarantineKind::ForeignKeys),
             (format!("it {}", RedisCluster::NO_GROUP), QuarantineKind::ClusterNode),
             ("its run id belongs to group 'other'".to_owned(), QuarantineKind::Other),
         ];

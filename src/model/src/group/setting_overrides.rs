@@ -53,10 +53,7 @@ pub struct GroupOverrides {
 impl GroupOverrides {
     /// Returns the overrides of a group that inherits everything.
     pub fn inherit_all() -> Self {
-        Self {
-            names: Some(BTreeSet::new()),
-            ..Self::default()
-        }
+        Self { names: Some(BTreeSet::new()), ..Self::default() }
     }
 
     /// Whether nothing is recorded, as for groups that predate inheritance.

@@ -42,10 +42,7 @@ impl Group {
     /// ids.
     pub fn shares_history_with(&self, info: &InstanceInfo) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
-        let left = self
-            .switches
-            .iter()
-            .filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
+        let left = self.switches.iter().filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
         let mut known = present.chain(&self.histories).chain(left);
         known.any(|id| info.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
     }

@@ -92,9 +92,7 @@ impl StreamHistory {
 
     fn stream(&self, replid: &str) -> Option<&OffsetSamples> {
         let streams = [&self.present, &self.former];
-        streams
-            .into_iter()
-            .find(|stream| stream.replid.as_deref() == Some(replid))
+        streams.into_iter().find(|stream| stream.replid.as_deref() == Some(replid))
     }
 
     /// Returns the time of the first sample in which the offset of `replid` exceeded `offset`.
@@ -145,18 +143,12 @@ mod tests {
         assert!(age(19_900).unwrap() <= 10_000);
         for (offset, expected) in [(19_000, 100_000), (17_000, 300_000), (9_000, 1_100_000)] {
             let age = age(offset).unwrap();
-            assert!(
-                age <= expected && age * 10 > expected * 8,
-                "{age} {expected} {written:?}"
-            );
+            assert!(age <= expected && age * 10 > expected * 8, "{age} {expected} {written:?}");
         }
         assert_eq!(written.first_exceeded_at("another", 0), None);
 
         // The primary has restarted, and its replicas have not reconnected yet.
-        let restarted = Lineage {
-            replid: "restarted".into(),
-            replid2: None,
-        };
+        let restarted = Lineage { replid: "restarted".into(), replid2: None };
         primary.lineage = Some(restarted);
         written.record(&primary, Instant(2_000_000));
         assert!(

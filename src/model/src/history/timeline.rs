@@ -59,10 +59,7 @@ impl InstanceInfo {
 
     /// Returns the position of the instance's data, or `None` without replication ids.
     pub fn position(&self) -> Option<ReplicationPosition> {
-        Some(ReplicationPosition {
-            replid: self.lineage.as_ref()?.replid.clone(),
-            offset: self.data_offset(),
-        })
+        Some(ReplicationPosition { replid: self.lineage.as_ref()?.replid.clone(), offset: self.data_offset() })
     }
 
     /// Returns where the current timeline branched off, if the instance still reports that.
@@ -74,10 +71,7 @@ impl InstanceInfo {
 impl Fork {
     /// The last byte before the fork.
     pub fn position(&self) -> ReplicationPosition {
-        ReplicationPosition {
-            replid: self.replid.clone(),
-            offset: self.first.saturating_sub(1),
-        }
+        ReplicationPosition { replid: self.replid.clone(), offset: self.first.saturating_sub(1) }
     }
 }
 

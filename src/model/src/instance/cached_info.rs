@@ -77,10 +77,7 @@ impl InfoLayouts {
             }
             values.push(b'\n');
         }
-        CachedInfo {
-            sample,
-            values: values.into(),
-        }
+        CachedInfo { sample, values: values.into() }
     }
 
     /// Returns the sample of a layout. `text` becomes that of a new one.

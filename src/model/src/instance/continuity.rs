@@ -41,11 +41,7 @@ impl Continuity {
     /// the new address.
     #[must_use]
     pub fn moved(&self, there: &Self) -> Self {
-        Self {
-            ready_at: there.ready_at,
-            promoted_at: None,
-            ..self.clone()
-        }
+        Self { ready_at: there.ready_at, promoted_at: None, ..self.clone() }
     }
 
     /// Records an INFO reply. `before` is the previous one, with its time.
@@ -110,16 +106,10 @@ mod tests {
     #[test]
     fn a_stream_is_remembered_until_the_instance_may_have_taken_writes() {
         let replica = healthy_info("first", Role::Replica);
-        let (promoted, restarted) = (
-            healthy_info("first", Role::Primary),
-            healthy_info("second", Role::Primary),
-        );
+        let (promoted, restarted) = (healthy_info("first", Role::Primary), healthy_info("second", Role::Primary));
         let once = after(&[replica.clone(), restarted.clone()]);
         assert_eq!((once.streamed.as_deref(), once.promoted_at), (Some("data"), None));
-        assert_eq!(
-            (once.in_sync_at, once.ready_at),
-            (Some(Instant(15_000)), Instant(20_000))
-        );
+        assert_eq!((once.in_sync_at, once.ready_at), (Some(Instant(15_000)), Instant(20_000)));
         let twice = after(&[replica.clone(), restarted, healthy_info("third", Role::Primary)]);
         assert_eq!(twice.streamed, None);
         let by_hand = after(&[replica, promoted]);
@@ -129,11 +119,7 @@ mod tests {
     #[test]
     fn replies_to_ping_do_not_count_once_info_shows_an_earlier_change() {
         let replica = healthy_info("a", Role::Replica);
-        let cut_off = InstanceInfo {
-            primary_link_up: false,
-            primary_link_down_ms: Some(9_000),
-            ..replica.clone()
-        };
+        let cut_off = InstanceInfo { primary_link_up: false, primary_link_down_ms: Some(9_000), ..replica.clone() };
         assert_eq!(after(&[replica, cut_off.clone()]).in_sync_at, Some(Instant(12_000)));
         let demoted = after(&[healthy_info("a", Role::Primary), cut_off]);
         assert_eq!(demoted.served_at, Some(Instant(10_000)));

@@ -61,10 +61,7 @@ impl KeyCounts {
         let mut former = None;
         if self.replid.as_ref() != Some(&lineage.replid) {
             let replid = Some(lineage.replid.clone());
-            let present = Self {
-                replid,
-                ..Self::default()
-            };
+            let present = Self { replid, ..Self::default() };
             former = Some(std::mem::replace(self, present));
         }
         // Drop samples at or past this offset: a full resync can move the offset backwards.
@@ -112,26 +109,17 @@ mod tests {
         let kept = offsets(&counts, "data");
         assert_eq!((kept.len(), kept.last()), (SAMPLES_MAX, Some(&9_900)));
         let later = Instant(900_000);
-        assert!(
-            !counts.needs_sample(&replica, later),
-            "the stream has ended: nothing is new"
-        );
+        assert!(!counts.needs_sample(&replica, later), "the stream has ended: nothing is new");
         replica.keys = 1;
         counts.record(&replica, later);
         assert_eq!(offsets(&counts, "data"), kept, "the same place, with its last count");
         assert_eq!(counts.for_replid("data").last().unwrap().keys, 1);
         replica.loading = true;
         replica.replica_offset += 1;
-        assert!(
-            !counts.needs_sample(&replica, Instant(999_000)),
-            "it has only a part of the keys"
-        );
+        assert!(!counts.needs_sample(&replica, Instant(999_000)), "it has only a part of the keys");
         (replica.loading, replica.replica_offset) = (false, 9_900);
         replica.lineage.as_mut().unwrap().replid = "another".into();
-        assert!(
-            counts.needs_sample(&replica, later),
-            "a new stream that begins at the same place"
-        );
+        assert!(counts.needs_sample(&replica, later), "a new stream that begins at the same place");
         counts.record(&replica, later);
         assert_eq!(offsets(&counts, "data").len(), 0);
         assert_eq!(offsets(&counts, "another"), [9_900]);

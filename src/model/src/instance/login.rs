@@ -42,12 +42,7 @@ impl InstanceConnectInfo {
     /// Replaces the credentials with those of another user. Empty strings mean none.
     #[must_use]
     pub fn as_user(self, user: &str, password: &str) -> Self {
-        Self {
-            user: user.to_owned(),
-            password: password.to_owned(),
-            other_password: String::new(),
-            ..self
-        }
+        Self { user: user.to_owned(), password: password.to_owned(), other_password: String::new(), ..self }
     }
 }
 

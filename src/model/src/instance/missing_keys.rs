@@ -28,11 +28,7 @@ pub struct MissingKeys {
 impl fmt::Display for MissingKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = count(self.expected, "key");
-        write!(
-            f,
-            "has only {} of {of}: it evicted the others, or they were deleted there",
-            self.actual
-        )
+        write!(f, "has only {} of {of}: it evicted the others, or they were deleted there", self.actual)
     }
 }
 
@@ -46,10 +42,7 @@ impl MissingKeys {
     pub fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
         let may_differ = wanted.volatile_keys / ORDINARY_PART + wanted.keys / NEGLIGIBLE_PART + written_later;
-        (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
-            actual: has.keys,
-            expected: wanted.keys,
-        })
+        (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self { actual: has.keys, expected: wanted.keys })
     }
 }
 

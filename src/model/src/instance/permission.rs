@@ -41,21 +41,15 @@ impl RequiredCommand {
     );
     /// Redis before 6.2 has no FAILOVER, and cfgserver does not need it there.
     pub const FAILOVER: Self = Self::new("FAILOVER", "FAILOVER ABORT", None);
-    pub const CONFIG_REWRITE: Self = Self::new(
-        "CONFIG REWRITE",
-        "CONFIG REWRITE",
-        Some("a restarted instance comes back in its former role"),
-    );
+    pub const CONFIG_REWRITE: Self =
+        Self::new("CONFIG REWRITE", "CONFIG REWRITE", Some("a restarted instance comes back in its former role"));
     pub const CONFIG_SET: Self = Self::new(
         "CONFIG SET",
         "CONFIG SET timeout 0",
         Some("an instance that leaves its group goes on answering reads"),
     );
-    pub const CONFIG_GET: Self = Self::new(
-        "CONFIG GET",
-        "CONFIG GET timeout",
-        Some("nothing is known of min-replicas-to-write before a drain"),
-    );
+    pub const CONFIG_GET: Self =
+        Self::new("CONFIG GET", "CONFIG GET timeout", Some("nothing is known of min-replicas-to-write before a drain"));
     const CLIENT_LIST: Self = Self::new("CLIENT LIST", "CLIENT LIST", None);
     const NUMSUB: Self = Self::new("PUBSUB NUMSUB", "PUBSUB NUMSUB", None);
     /// What the nodes need to be sure that no Sentinel is connected. Without `MULTI`, nothing is known of the other two.
@@ -67,11 +61,7 @@ impl RequiredCommand {
     pub const PROBED: [Self; 12] = [
         Self::SLAVEOF,
         Self::PAUSE,
-        Self::new(
-            "CLIENT KILL",
-            "CLIENT KILL ID 0",
-            Some("clients stay connected to a primary that was replaced"),
-        ),
+        Self::new("CLIENT KILL", "CLIENT KILL ID 0", Some("clients stay connected to a primary that was replaced")),
         Self::CONFIG_REWRITE,
         Self::CONFIG_SET,
         Self::CONFIG_GET,
@@ -100,10 +90,6 @@ impl RequiredCommand {
     }
 
     const fn new(command: &'static str, trial: &'static str, loss: Option<&'static str>) -> Self {
-        Self {
-            command,
-            probe: trial,
-            consequence: loss,
-        }
+        Self { command, probe: trial, consequence: loss }
     }
 }

@@ -70,10 +70,7 @@ impl ReplicationTrend {
         let before = before.unwrap_or(info);
         self.follow_link(before, info, now);
         self.follow_rejected_writes(before, info, now);
-        let requested = info
-            .replication
-            .full_syncs
-            .saturating_sub(before.replication.full_syncs);
+        let requested = info.replication.full_syncs.saturating_sub(before.replication.full_syncs);
         for _ in 0..requested.min(FULL_SYNCS_MAX as u64) {
             if self.full_syncs.len() == FULL_SYNCS_MAX {
                 self.full_syncs.remove(0);
@@ -104,11 +101,7 @@ impl ReplicationTrend {
                 unlinked.failed_transfers += u32::from(has_failed(before, info));
                 unlinked
             }
-            none => none.insert(Unlinked {
-                since: now,
-                busy_at: now,
-                failed_transfers: 0,
-            }),
+            none => none.insert(Unlinked { since: now, busy_at: now, failed_transfers: 0 }),
         };
         // Attempts that fail before any data arrives follow each other so closely that INFO shows one transfer that stands still.
         let stands_still =
@@ -129,8 +122,7 @@ impl ReplicationTrend {
                 replies: earlier.map_or(1, |writes| writes.replies.saturating_add(1)),
             });
         } else {
-            self.rejected_writes
-                .take_if(|writes| now.since(writes.last_at) >= MISSED_SWITCH_MS);
+            self.rejected_writes.take_if(|writes| now.since(writes.last_at) >= MISSED_SWITCH_MS);
         }
     }
 }
@@ -141,9 +133,7 @@ fn has_failed(before: &InstanceInfo, info: &InstanceInfo) -> bool {
         FullSyncProgress::Part { read, .. } | FullSyncProgress::Read(read) => Some(read),
         FullSyncProgress::Nothing | FullSyncProgress::AllBut(_) => None,
     };
-    let has_begun_again = received(before)
-        .zip(received(info))
-        .is_some_and(|(then, now)| now < then);
+    let has_begun_again = received(before).zip(received(info)).is_some_and(|(then, now)| now < then);
     let has_ended = before.sync_in_progress && !info.is_syncing_or_loading();
     before.is_streaming() || has_ended || has_begun_again
 }
@@ -165,19 +155,13 @@ mod tests {
     #[test]
     fn only_a_transfer_that_leaves_no_lasting_link_has_failed() {
         let linked = healthy_info("a", Role::Replica);
-        let idle = InstanceInfo {
-            primary_link_up: false,
-            ..linked.clone()
-        };
+        let idle = InstanceInfo { primary_link_up: false, ..linked.clone() };
         let read = |bytes| InstanceInfo {
             sync_in_progress: true,
             sync_progress: FullSyncProgress::Read(bytes),
             ..idle.clone()
         };
-        let repointed = InstanceInfo {
-            primary_port: 1,
-            ..idle.clone()
-        };
+        let repointed = InstanceInfo { primary_port: 1, ..idle.clone() };
         let failed = |replies: &[&InstanceInfo]| after(replies).unlinked.map(|unlinked| unlinked.failed_transfers);
         assert_eq!(failed(&[&linked, &idle, &read(1), &read(9), &linked]), Some(0));
         assert_eq!(failed(&[&idle, &read(1), &idle, &read(9), &read(2)]), Some(2));

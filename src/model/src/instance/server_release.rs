@@ -52,18 +52,12 @@ const VALKEYS_FIRST_FILES: u32 = 80;
 impl ServerRelease {
     /// A release of Redis, from `redis_version`.
     pub fn redis(version: impl Into<String>) -> Self {
-        Self {
-            product: Product::Redis,
-            version: version.into(),
-        }
+        Self { product: Product::Redis, version: version.into() }
     }
 
     /// A release of Valkey, from `valkey_version`. Its `redis_version` is 7.2.4 in every release.
     pub fn valkey(version: impl Into<String>) -> Self {
-        Self {
-            product: Product::Valkey,
-            version: version.into(),
-        }
+        Self { product: Product::Valkey, version: version.into() }
     }
 
     /// The version without the name of the product; empty when unknown.
@@ -87,11 +81,7 @@ impl ServerRelease {
 
     /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7.
     pub fn applies_minimum_to_scripts(&self) -> bool {
-        let patch = self
-            .version()
-            .split('.')
-            .nth(2)
-            .and_then(|patch| patch.parse::<u32>().ok());
+        let patch = self.version().split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok());
         self.product == Product::Valkey || (self.numbers().unwrap_or_default(), patch) >= ((6, 2), Some(7))
     }
 
@@ -102,10 +92,7 @@ impl ServerRelease {
 
     /// Whether a Redis Cluster primary that has handed over keeps its clients paused for ten seconds.
     pub fn stays_paused_after_switchover(&self) -> bool {
-        let patch = self
-            .version
-            .strip_prefix("6.2.")
-            .and_then(|patch| patch.parse::<u32>().ok());
+        let patch = self.version.strip_prefix("6.2.").and_then(|patch| patch.parse::<u32>().ok());
         self.product == Product::Redis && patch.is_some_and(|patch| patch < 8)
     }
 
@@ -216,11 +203,7 @@ impl ServerRelease {
     /// Formats this release for display next to `other`, omitting the product name if it is the
     /// same.
     pub fn label_next_to(&self, other: &Self) -> String {
-        if self.product == other.product && !self.version.is_empty() {
-            self.version.clone()
-        } else {
-            self.to_string()
-        }
+        if self.product == other.product && !self.version.is_empty() { self.version.clone() } else { self.to_string() }
     }
 
     /// `(7, 0)` for `7.0.15`.
@@ -273,28 +256,16 @@ mod tests {
         let all = ["6.2.14", "7.0.15", "8.2.3", "v8.1.8", "v9.1.2"];
         let loaded: Vec<String> = all
             .iter()
-            .map(|replica| {
-                all.iter()
-                    .map(|primary| if can_load(replica, primary) { '+' } else { '-' })
-                    .collect()
-            })
+            .map(|replica| all.iter().map(|primary| if can_load(replica, primary) { '+' } else { '-' }).collect())
             .collect();
         assert_eq!(loaded, ["+----", "++---", "++++-", "++-+-", "++-++"]);
-        for (replica, primary) in [
-            ("5.0.14", "6.2.14"),
-            ("7.4.0", "8.4.0"),
-            ("v7.2.9", "v8.1.4"),
-            ("7.2.4", "v8.1.4"),
-        ] {
+        for (replica, primary) in [("5.0.14", "6.2.14"), ("7.4.0", "8.4.0"), ("v7.2.9", "v8.1.4"), ("7.2.4", "v8.1.4")]
+        {
             assert!(can_load(replica, primary), "{replica} {primary}");
         }
-        for (replica, primary) in [
-            ("4.0.14", "5.0.14"),
-            ("8.4.0", "8.6.0"),
-            ("8.6.2", "8.8.0"),
-            ("v9.1.2", "v9.2.0"),
-            ("v8.0.1", "7.4.0"),
-        ] {
+        for (replica, primary) in
+            [("4.0.14", "5.0.14"), ("8.4.0", "8.6.0"), ("8.6.2", "8.8.0"), ("v9.1.2", "v9.2.0"), ("v8.0.1", "7.4.0")]
+        {
             assert!(!can_load(replica, primary), "{replica} {primary}");
         }
         assert!(can_load("", "8.6.0") && can_load("6.2.14", ""), "nothing is known");
@@ -304,12 +275,7 @@ mod tests {
     #[test]
     fn a_release_that_the_table_does_not_know_counts_as_newer_than_all_before_it() {
         let can_load = |replica: &str, primary: &str| release(replica).can_load_data_of(&release(primary));
-        for (older, newer) in [
-            ("8.8.0", "8.10.1"),
-            ("8.10.1", "9.0.0"),
-            ("7.0.15", "9.0.0"),
-            ("v10.0.1", "v10.1.0"),
-        ] {
+        for (older, newer) in [("8.8.0", "8.10.1"), ("8.10.1", "9.0.0"), ("7.0.15", "9.0.0"), ("v10.0.1", "v10.1.0")] {
             assert!(!can_load(older, newer) && can_load(newer, older), "{older} {newer}");
         }
         assert!(can_load("9.0.0", "9.0.3"), "patches do not matter");
@@ -321,29 +287,17 @@ mod tests {
         let newest = |text: &str| (0..100).filter(|version| release(text).can_load_rdb(*version)).max();
         assert_eq!(["7.0.15", "8.6.2", "8.8.0"].map(newest), [Some(10), Some(13), Some(14)]);
         assert_eq!(["v8.1.8", "v9.1.2"].map(newest), [Some(11), Some(80)]);
-        assert!(
-            !release("v9.1.2").can_load_rdb(12),
-            "Valkey loads no files of later Redis releases"
-        );
-        assert!(
-            release("").can_load_rdb(99) && release("9.0.0").can_load_rdb(15),
-            "not known"
-        );
+        assert!(!release("v9.1.2").can_load_rdb(12), "Valkey loads no files of later Redis releases");
+        assert!(release("").can_load_rdb(99) && release("9.0.0").can_load_rdb(15), "not known");
     }
 
     #[test]
     fn an_older_release_of_the_same_product_does_not_follow_a_newer_one() {
         let can_follow = |replica: &str, primary: &str| release(replica).can_replicate_from(&release(primary));
         assert!(can_follow("7.0.2", "7.0.15"), "patches do not matter");
-        assert!(
-            !can_follow("6.0.16", "6.2.14"),
-            "it lacks commands, though it can load the data"
-        );
+        assert!(!can_follow("6.0.16", "6.2.14"), "it lacks commands, though it can load the data");
         assert!(!can_follow("v8.0.1", "v8.1.4"));
-        assert!(
-            can_follow("v8.1.4", "7.2.4") && can_follow("8.2.3", "v8.1.8"),
-            "other numbers"
-        );
+        assert!(can_follow("v8.1.4", "7.2.4") && can_follow("8.2.3", "v8.1.8"), "other numbers");
     }
 
     #[test]
@@ -364,18 +318,9 @@ mod tests {
     #[test]
     fn the_product_is_named_once() {
         let (newer, older) = (release("v9.0.1"), release("v8.1.4"));
-        assert_eq!(
-            format!("{older}, {}", newer.label_next_to(&older)),
-            "Valkey 8.1.4, 9.0.1"
-        );
+        assert_eq!(format!("{older}, {}", newer.label_next_to(&older)), "Valkey 8.1.4, 9.0.1");
         assert_eq!(newer.label_next_to(&release("7.0.15")), "Valkey 9.0.1");
-        assert_eq!(
-            [newer.label(), release("7.0.15").label(), release("").label()],
-            ["Valkey 9.0.1", "7.0.15", ""]
-        );
-        assert_eq!(
-            release("").label_next_to(&release("7.0.15")),
-            "Redis of an unknown release"
-        );
+        assert_eq!([newer.label(), release("7.0.15").label(), release("").label()], ["Valkey 9.0.1", "7.0.15", ""]);
+        assert_eq!(release("").label_next_to(&release("7.0.15")), "Redis of an unknown release");
     }
 }

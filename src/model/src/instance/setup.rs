@@ -178,9 +178,7 @@ fn release_of(seen: &BTreeMap<Address, Sighting>, address: Address) -> Option<&S
 
 /// Parses `normal 0 0 0 slave HARD SOFT SECONDS pubsub ...`.
 fn replica_buffer_bytes(limits: &str) -> Option<u64> {
-    let words = limits
-        .split(' ')
-        .skip_while(|word| !["slave", "replica"].contains(word));
+    let words = limits.split(' ').skip_while(|word| !["slave", "replica"].contains(word));
     let sizes = words.skip(1).take(2).filter_map(|size| size.parse::<u64>().ok());
     sizes.filter(|bytes| *bytes > 0).min()
 }
@@ -188,10 +186,7 @@ fn replica_buffer_bytes(limits: &str) -> Option<u64> {
 impl ReplicationLogin {
     /// Empty texts stand for settings that are not set.
     pub fn new(user: &str, password: &str) -> Self {
-        Self {
-            user: user.to_owned(),
-            password: (!password.is_empty()).then(|| PasswordHash::of(password.as_bytes())),
-        }
+        Self { user: user.to_owned(), password: (!password.is_empty()).then(|| PasswordHash::of(password.as_bytes())) }
     }
 
     /// Returns why an instance with these users would reject this login.
@@ -203,11 +198,7 @@ impl ReplicationLogin {
         if self.user.is_empty() && is_open {
             return Some(LoginFault::Unneeded);
         }
-        let user = if self.user.is_empty() {
-            InstanceUsers::DEFAULT_USER
-        } else {
-            &self.user
-        };
+        let user = if self.user.is_empty() { InstanceUsers::DEFAULT_USER } else { &self.user };
         users.rejects(user, password).then_some(LoginFault::Rejected)
     }
 }
@@ -281,9 +272,7 @@ impl SetupFault {
                 faults.push((*address, Self::NoPersistence));
             }
         }
-        let is_older = group
-            .successors()
-            .find_map(|successor| Self::of_release(group, seen, successor));
+        let is_older = group.successors().find_map(|successor| Self::of_release(group, seen, successor));
         faults.extend(is_older.map(|fault| (group.primary, fault)));
         faults
     }
@@ -388,9 +377,7 @@ mod tests {
     }
 
     fn user(name: &str, passwords: &[&str]) -> String {
-        let hashes = passwords
-            .iter()
-            .map(|password| format!(" #{}", PasswordHash::of(password.as_bytes()).as_str()));
+        let hashes = passwords.iter().map(|password| format!(" #{}", PasswordHash::of(password.as_bytes()).as_str()));
         format!("user {name} on{} +@all", String::from_iter(hashes))
     }
 
@@ -421,11 +408,7 @@ mod tests {
             ("", "", &InstanceSetup::default(), None),
         ] {
             let replica = setup([Some(""), Some(user), Some(password), Some("off"), None], None);
-            assert_eq!(
-                replica.login_fault_at(source),
-                fault,
-                "{user:?} {password:?} {source:?}"
-            );
+            assert_eq!(replica.login_fault_at(source), fault, "{user:?} {password:?} {source:?}");
         }
         let by_certificate = setup([Some(""), Some(""), Some(""), Some("CN"), None], None);
         assert_eq!(by_certificate.login_fault_at(&rotating), None);
@@ -449,9 +432,6 @@ mod tests {
     #[test]
     fn the_lower_limit_of_the_replica_buffer_counts() {
         let limit = |replicas: &str| replica_buffer_bytes(&format!("normal 1 1 1 slave {replicas} pubsub 2 2 2"));
-        assert_eq!(
-            ["900 300 60", "900 0 0", "0 0 0"].map(limit),
-            [Some(300), Some(900), None]
-        );
+        assert_eq!(["900 300 60", "900 0 0", "0 0 0"].map(limit), [Some(300), Some(900), None]);
     }
 }

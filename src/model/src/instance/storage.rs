@@ -44,10 +44,7 @@ impl InstanceFiles {
     /// Returns the files of a process, if its folder is known.
     pub fn of(info: &InstanceInfo, dir: &DataDir) -> Option<Self> {
         let DataDir::Known(dir) = dir else { return None };
-        Some(Self {
-            config_file: info.config_file.clone(),
-            dir: dir.clone(),
-        })
+        Some(Self { config_file: info.config_file.clone(), dir: dir.clone() })
     }
 
     /// Whether both have the same folder, or the same configuration file.
@@ -118,10 +115,8 @@ impl Sighting {
 
     /// Returns the history from which the process in `info` has all the data that it started with, if the probe has seen that process.
     pub fn streamed_by(&self, info: &InstanceInfo) -> Option<&Arc<str>> {
-        let is_probed = self
-            .last_info
-            .as_ref()
-            .is_some_and(|probed| (&probed.run_id, probed.role) == (&info.run_id, info.role));
+        let is_probed =
+            self.last_info.as_ref().is_some_and(|probed| (&probed.run_id, probed.role) == (&info.run_id, info.role));
         self.continuity.streamed.as_ref().filter(|_| is_probed)
     }
 

@@ -27,9 +27,7 @@ impl User {
     /// Whether the rules name any key or channel. Redis 6.2 grants all channels by default, so those count only with their commands.
     fn reaches_data(&self) -> bool {
         let is_pubsub = |rule: &str| ["+@all", "+@pubsub", "+publish", "+subscribe"].contains(&rule);
-        self.rights
-            .iter()
-            .any(|rule| rule.starts_with(['~', '%']) || is_pubsub(rule))
+        self.rights.iter().any(|rule| rule.starts_with(['~', '%']) || is_pubsub(rule))
     }
 
     fn looks_like_an_exporter(&self) -> bool {
@@ -73,9 +71,7 @@ impl InstanceUsers {
         let user = |line: &'a str| {
             let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
             let is_on = rules.split(' ').any(|rule| rule == "on");
-            let passwords = rules
-                .split(' ')
-                .filter(|rule| rule.starts_with('#') || *rule == NO_PASSWORD);
+            let passwords = rules.split(' ').filter(|rule| rule.starts_with('#') || *rule == NO_PASSWORD);
             let passwords: BTreeSet<String> = passwords.map(str::to_owned).collect();
             let rights = rules.split(' ').map(|rule| rule.trim_matches(['(', ')']));
             let rights = rights.filter(|rule| rule.starts_with(['+', '-', '~', '%', '&']));
@@ -137,19 +133,14 @@ impl InstanceUsers {
             return true;
         }
         let mut passwords = BTreeSet::new();
-        let all_differ = users
-            .iter()
-            .flat_map(|user| &user.passwords)
-            .all(|password| passwords.insert(password));
+        let all_differ = users.iter().flat_map(|user| &user.passwords).all(|password| passwords.insert(password));
         // Two instances differ after a forgotten change too.
         all_differ && (users.len() > 2 || users.iter().all(|user| user.looks_like_an_exporter()))
     }
 
     /// Returns the users of `primary` whose clients could not log in here after a switch. `group` has all instances, these two included.
     pub fn locked_out<'a>(&'a self, primary: &'a Self, group: &[&Self]) -> Vec<&'a str> {
-        self.missing_from(primary)
-            .filter(|name| !Self::is_per_host(name, group))
-            .collect()
+        self.missing_from(primary).filter(|name| !Self::is_per_host(name, group)).collect()
     }
 
     /// Returns the users that exist here, but lack rights that they have in `other`. Each release lists the same rights in
@@ -174,21 +165,13 @@ mod tests {
             "user former off #cc ~* -@all",
             "user unfinished on ~* -@all",
         ]);
-        let lacks = |lines: &[&'static str]| {
-            logins(lines)
-                .missing_from(&primary)
-                .map(str::to_owned)
-                .collect::<Vec<_>>()
-        };
+        let lacks =
+            |lines: &[&'static str]| logins(lines).missing_from(&primary).map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(lacks(&[]), ["app", "default"]);
         assert_eq!(lacks(&["user default on nopass ~* +@all"]), ["app"]);
         let all = ["user default on nopass ~* +@all", "user app on #bb #aa #dd ~* +@all"];
         assert_eq!(lacks(&all), [""; 0]);
-        assert_eq!(
-            lacks(&[all[0], "user app on #aa ~* +@all"]),
-            ["app"],
-            "one password is unknown"
-        );
+        assert_eq!(lacks(&[all[0], "user app on #aa ~* +@all"]), ["app"], "one password is unknown");
         assert_eq!(lacks(&["user default on #ee ~* +@all", all[1]]), ["default"]);
         assert_eq!(lacks(&[all[0], "user app on nopass ~* +@all"]), [""; 0]);
         assert_eq!(format!("{primary:?}"), "Logins(2)");
@@ -209,11 +192,7 @@ mod tests {
             ("~* +@all -@dangerous +info", "~* +@all -@dangerous", true),
         ] {
             let (own, other) = (users(replica), users(primary));
-            assert_eq!(
-                own.with_fewer_rights(&other).count() > 0,
-                has_fewer,
-                "{primary} | {replica}"
-            );
+            assert_eq!(own.with_fewer_rights(&other).count() > 0, has_fewer, "{primary} | {replica}");
         }
     }
 
@@ -232,11 +211,7 @@ mod tests {
             let parse = |password| InstanceUsers::parse([format!("user {name} on #{password} {rights}").as_str()]);
             let all: Vec<InstanceUsers> = passwords.iter().map(parse).collect();
             let all: Vec<&InstanceUsers> = all.iter().collect();
-            assert_eq!(
-                InstanceUsers::is_per_host(name, &all),
-                is_per_host,
-                "{name} {rights} {passwords:?}"
-            );
+            assert_eq!(InstanceUsers::is_per_host(name, &all), is_per_host, "{name} {rights} {passwords:?}");
         }
     }
 

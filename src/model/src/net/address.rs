@@ -37,20 +37,14 @@ pub fn means_own_host(ip: IpAddr) -> bool {
 impl Address {
     /// Sorts below every real address. Used as the lower bound of range queries over a group's
     /// instances.
-    pub const MIN: Self = Self {
-        ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        port: 0,
-    };
+    pub const MIN: Self = Self { ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), port: 0 };
 
     /// An address from its parts; port 0 is refused.
     pub fn new(ip: IpAddr, port: u16) -> Result<Self, AddressError> {
         if port == 0 {
             return Err(AddressError);
         }
-        Ok(Self {
-            ip: ip.to_canonical(),
-            port,
-        })
+        Ok(Self { ip: ip.to_canonical(), port })
     }
 
     /// Returns placeholder addresses for members that have no address. They are in 0.0.0.0/8, which
@@ -155,15 +149,7 @@ mod tests {
 
     #[test]
     fn addresses_are_ordered_by_ip_then_port() {
-        let ordered = [
-            "1.2.3.4:7",
-            "1.2.3.4:10",
-            "1.2.4.3:1",
-            "2.0.0.0:1",
-            "[::2]:9",
-            "[::3]:2",
-            "[2::]:1",
-        ];
+        let ordered = ["1.2.3.4:7", "1.2.3.4:10", "1.2.4.3:1", "2.0.0.0:1", "[::2]:9", "[::3]:2", "[2::]:1"];
         let mut addresses = ordered.map(|text| text.parse::<Address>().unwrap());
         addresses.reverse();
         addresses.sort_unstable();

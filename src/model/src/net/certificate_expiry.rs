@@ -21,13 +21,8 @@ impl CertificateExpiry {
 
     /// Returns each known expiry time with the name of the option that configures its file.
     pub fn all(&self) -> Vec<(&'static str, Timestamp)> {
-        let all = [
-            ("tls-cert-file", self.server),
-            ("tls-client-cert-file", self.client),
-            ("tls-ca-cert-file", self.ca),
-        ];
-        all.into_iter()
-            .filter_map(|(option, end)| Some((option, end?)))
-            .collect()
+        let all =
+            [("tls-cert-file", self.server), ("tls-client-cert-file", self.client), ("tls-ca-cert-file", self.ca)];
+        all.into_iter().filter_map(|(option, end)| Some((option, end?))).collect()
     }
 }

@@ -20,9 +20,7 @@ impl AnnounceMode {
     /// Returns the mode of the outside port, if this is that of the ordinary one.
     #[must_use]
     pub fn outside(self) -> Self {
-        Self::Outside {
-            or_names: self.has_names(),
-        }
+        Self::Outside { or_names: self.has_names() }
     }
 
     pub fn is_outside(self) -> bool {

@@ -78,18 +78,13 @@ impl FromStr for HostPort {
         let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let good = match bracketed {
             Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
-            None => host
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_')),
+            None => host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_')),
         };
         let host = bracketed.unwrap_or(host);
         if !good || host.is_empty() || host.len() > Self::HOST_BYTES_MAX || port == 0 {
             return Err(wrong());
         }
-        Ok(Self {
-            host: host.to_ascii_lowercase(),
-            port,
-        })
+        Ok(Self { host: host.to_ascii_lowercase(), port })
     }
 }
 
@@ -119,21 +114,14 @@ mod tests {
 
     #[test]
     fn a_host_and_port_reads_back_as_it_is_shown() {
-        for text in [
-            "127.0.0.1:26379",
-            "[::1]:5",
-            "redis-control.example_1.com:65535",
-            "localhost:1",
-        ] {
+        for text in ["127.0.0.1:26379", "[::1]:5", "redis-control.example_1.com:65535", "localhost:1"] {
             assert_eq!(text.parse::<HostPort>().unwrap().to_string(), text);
         }
     }
 
     #[test]
     fn other_texts_are_refused() {
-        for text in [
-            "", ":1", "a", "a:", "a:0", "a:65536", "::1:5", "[a]:5", "a b:1", "a:+1x", "a,b:1",
-        ] {
+        for text in ["", ":1", "a", "a:", "a:0", "a:65536", "::1:5", "[a]:5", "a b:1", "a:+1x", "a,b:1"] {
             assert!(text.parse::<HostPort>().is_err(), "{text}");
         }
     }
@@ -151,24 +139,12 @@ mod tests {
         ] {
             assert_eq!(HostPort::parse_node(text).unwrap().to_string(), expected);
         }
-        for text in [
-            "",
-            "26379",
-            "10.0.0",
-            "10.0.0.1:",
-            "10.0.0.256",
-            "::1:26379",
-            "[::1",
-            "a b",
-            "redis://a",
-            "joe:hush@a",
-        ] {
+        for text in
+            ["", "26379", "10.0.0", "10.0.0.1:", "10.0.0.256", "::1:26379", "[::1", "a b", "redis://a", "joe:hush@a"]
+        {
             assert!(HostPort::parse_node(text).is_err(), "{text}");
         }
-        assert_eq!(
-            HostPort::parse_node("hush@a").unwrap_err().to_string(),
-            "'***@a' is not HOST:PORT"
-        );
+        assert_eq!(HostPort::parse_node("hush@a").unwrap_err().to_string(), "'***@a' is not HOST:PORT");
     }
 
     #[test]

@@ -81,10 +81,7 @@ impl FromStr for Network {
         if network.0.addr() == address {
             Ok(network)
         } else {
-            Err(NetworkError::NotFirst {
-                given: text.to_owned(),
-                network,
-            })
+            Err(NetworkError::NotFirst { given: text.to_owned(), network })
         }
     }
 }
@@ -155,21 +152,11 @@ mod tests {
     #[test]
     fn other_texts_are_refused() {
         let refused = |text: &str| text.parse::<Networks>().unwrap_err().to_string();
-        for text in [
-            "",
-            "localhost",
-            "10.0.0.0/33",
-            "10.0.0.0/+8",
-            "10.0.0.0/",
-            "::/129",
-            "10.0.0.0/8,",
-            "::ffff:0:0/8",
-        ] {
+        for text in
+            ["", "localhost", "10.0.0.0/33", "10.0.0.0/+8", "10.0.0.0/", "::/129", "10.0.0.0/8,", "::ffff:0:0/8"]
+        {
             assert!(refused(text).contains("is neither"), "{text}");
         }
-        assert_eq!(
-            refused("10.1.2.3/8"),
-            "'10.1.2.3/8' is not the first address of its network, 10.0.0.0/8"
-        );
+        assert_eq!(refused("10.1.2.3/8"), "'10.1.2.3/8' is not the first address of its network, 10.0.0.0/8");
     }
 }

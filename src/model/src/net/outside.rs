@@ -17,11 +17,8 @@ pub struct OutsideAddresses(pub BTreeMap<String, String>);
 
 /// Parses an address that clients can connect to.
 pub fn parse_outside_address(text: &str) -> Result<Endpoint, String> {
-    let endpoint: Endpoint = text
-        .trim()
-        .to_ascii_lowercase()
-        .parse()
-        .map_err(|_| format!("'{}' is not HOST:PORT", text.escape_debug()))?;
+    let endpoint: Endpoint =
+        text.trim().to_ascii_lowercase().parse().map_err(|_| format!("'{}' is not HOST:PORT", text.escape_debug()))?;
     if endpoint.host.is_none() && (endpoint.address.ip.is_unspecified() || endpoint.address.ip.is_multicast()) {
         return Err(format!("no client can connect to {endpoint}"));
     }
@@ -33,9 +30,8 @@ impl OutsideAddresses {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut addresses = Self::default();
         for pair in text.split(',').filter(|pair| !pair.trim().is_empty()) {
-            let (instance, outside) = pair
-                .split_once('=')
-                .ok_or("expected INSTANCE=OUTSIDE, such as 10.0.1.1:6379=db.example.com:7001")?;
+            let (instance, outside) =
+                pair.split_once('=').ok_or("expected INSTANCE=OUTSIDE, such as 10.0.1.1:6379=db.example.com:7001")?;
             addresses.add(instance, outside)?;
         }
         Ok(addresses)
@@ -105,10 +101,7 @@ mod tests {
     #[test]
     fn spellings_do_not_matter_and_mistakes_are_named() {
         let read = |text| OutsideAddresses::parse(text).map_or_else(|why| why, |addresses| addresses.to_string());
-        assert_eq!(
-            read(" Redis-1:6379 = DB.example:7001, [::1]:1=,"),
-            "[::1]:1=,redis-1:6379=db.example:7001"
-        );
+        assert_eq!(read(" Redis-1:6379 = DB.example:7001, [::1]:1=,"), "[::1]:1=,redis-1:6379=db.example:7001");
         for (text, why) in [
             ("db:7001", "INSTANCE=OUTSIDE"),
             ("a:1=db", "'db' is not HOST:PORT"),
@@ -117,11 +110,7 @@ mod tests {
             ("a:1=0.0.0.0:1", "0.0.0.0:1"),
             ("a:1=b:1,A:1=b:2", "twice"),
         ] {
-            assert!(
-                OutsideAddresses::parse(text).is_err() && read(text).contains(why),
-                "{text}: {}",
-                read(text)
-            );
+            assert!(OutsideAddresses::parse(text).is_err() && read(text).contains(why), "{text}: {}", read(text));
         }
     }
 }

@@ -51,11 +51,7 @@ impl MajorityContact {
     fn majority_heard_at(&self) -> Option<Instant> {
         let needed = self.heard.len().div_ceil(2);
         let heard_since = |at: &Instant| self.heard.values().filter(|other| *other >= at).count();
-        self.heard
-            .values()
-            .copied()
-            .filter(|at| heard_since(at) >= needed)
-            .max()
+        self.heard.values().copied().filter(|at| heard_since(at) >= needed).max()
     }
 }
 

@@ -70,10 +70,9 @@ impl fmt::Display for OrderAuthority {
             Self::Watches { others } if others.is_empty() => {
                 f.write_str("is on standby until it knows that no other cluster manages its instances")
             }
-            Self::Watches { others } => write!(
-                f,
-                "is on standby: nodes of another cluster manage its instances ({others})"
-            ),
+            Self::Watches { others } => {
+                write!(f, "is on standby: nodes of another cluster manage its instances ({others})")
+            }
             Self::Replaced { others, .. } => write!(
                 f,
                 "is superseded: a cluster that was restored or recovered from it manages its instances ({others})"
@@ -132,11 +131,7 @@ impl ClusterTag {
         };
         let (cluster, generation) = rest.split_once('.')?;
         let is_id = !cluster.is_empty() && cluster.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        Some(Self {
-            cluster: cluster.into(),
-            generation: generation.parse().ok().filter(|_| is_id)?,
-            acts,
-        })
+        Some(Self { cluster: cluster.into(), generation: generation.parse().ok().filter(|_| is_id)?, acts })
     }
 }
 
@@ -163,11 +158,7 @@ pub struct OwnCluster {
 
 impl Default for OwnCluster {
     fn default() -> Self {
-        Self {
-            side: ClusterTag::default(),
-            nodes: BTreeSet::new(),
-            may_close: true,
-        }
+        Self { side: ClusterTag::default(), nodes: BTreeSet::new(), may_close: true }
     }
 }
 

@@ -48,11 +48,7 @@ mod tests {
 
     #[test]
     fn a_node_follows_its_cluster_unless_its_option_says_otherwise() {
-        let node = |explicit| NodeProtection {
-            explicit,
-            while_joining: true,
-            ..NodeProtection::default()
-        };
+        let node = |explicit| NodeProtection { explicit, while_joining: true, ..NodeProtection::default() };
         let in_each_cluster = |node: NodeProtection| [None, Some(false), Some(true)].map(|cluster| node.is_on(cluster));
         assert_eq!(in_each_cluster(NodeProtection::default()), [false, false, true]);
         assert_eq!(in_each_cluster(node(None)), [true, false, true]);

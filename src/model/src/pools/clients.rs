@@ -97,10 +97,7 @@ impl ClientRights {
 
 impl ClientRange {
     /// The largest range that fits in an allowlist.
-    const LARGEST: Self = Self {
-        first: Ipv4Addr::UNSPECIFIED,
-        prefix: 32 - PoolAllowlist::ADDRESSES_MAX.ilog2(),
-    };
+    const LARGEST: Self = Self { first: Ipv4Addr::UNSPECIFIED, prefix: 32 - PoolAllowlist::ADDRESSES_MAX.ilog2() };
 
     fn last(self) -> Ipv4Addr {
         let behind = u32::MAX.checked_shr(self.prefix).unwrap_or(0);
@@ -200,10 +197,7 @@ impl PoolAllowlist {
         let total = ranges.iter().map(|range| range.size()).sum();
         let largest = ranges.iter().min_by_key(|range| range.prefix);
         match largest {
-            Some(largest) if total > Self::ADDRESSES_MAX => Err(AllowlistError::TooMany {
-                total,
-                largest: *largest,
-            }),
+            Some(largest) if total > Self::ADDRESSES_MAX => Err(AllowlistError::TooMany { total, largest: *largest }),
             _ => check_distances(&ranges),
         }
     }
@@ -225,10 +219,8 @@ fn check_distances(ranges: &[ClientRange]) -> Result<(), AllowlistError> {
     }
     // Report the first range, and the two on either side of the point half the address space away from it.
     let far = ranges.partition_point(|range| distance(first.first, range.last()) < HALF);
-    let mut apart: Vec<ClientRange> = [0, far.saturating_sub(1), far]
-        .iter()
-        .filter_map(|at| ranges.get(*at).copied())
-        .collect();
+    let mut apart: Vec<ClientRange> =
+        [0, far.saturating_sub(1), far].iter().filter_map(|at| ranges.get(*at).copied()).collect();
     apart.dedup();
     Err(AllowlistError::FarApart(apart))
 }
@@ -241,10 +233,7 @@ mod tests {
     fn clients(entries: &[(&str, &str)]) -> PoolAllowlist {
         let mut clients = PoolAllowlist::default();
         for (range, rights) in entries {
-            assert!(
-                clients.put(range.parse().unwrap(), ClientRights::from_name(rights).unwrap()),
-                "{range}"
-            );
+            assert!(clients.put(range.parse().unwrap(), ClientRights::from_name(rights).unwrap()), "{range}");
         }
         clients
     }
@@ -266,26 +255,11 @@ mod tests {
             assert_eq!(shown(text).unwrap(), range);
         }
         for (text, fault) in [
-            (
-                "app-1",
-                "'app-1' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
-            ),
-            (
-                "10.1.0.1-9",
-                "'10.1.0.1-9' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
-            ),
-            (
-                "10.1.0.0/33",
-                "'10.1.0.0/33' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
-            ),
-            (
-                "10.1.0.7/24",
-                "'10.1.0.7/24' is not the first address of its network, 10.1.0.0/24",
-            ),
-            (
-                "fd00::/8",
-                "'fd00::/8' is IPv6, but BDRP only supports IPv4 client addresses",
-            ),
+            ("app-1", "'app-1' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\""),
+            ("10.1.0.1-9", "'10.1.0.1-9' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\""),
+            ("10.1.0.0/33", "'10.1.0.0/33' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\""),
+            ("10.1.0.7/24", "'10.1.0.7/24' is not the first address of its network, 10.1.0.0/24"),
+            ("fd00::/8", "'fd00::/8' is IPv6, but BDRP only supports IPv4 client addresses"),
         ] {
             assert_eq!(shown(text).unwrap_err().to_string(), fault);
         }
@@ -293,26 +267,12 @@ mod tests {
 
     #[test]
     fn each_address_has_one_right() {
-        let twice = clients(&[
-            ("10.1.0.0/30", "rw"),
-            ("10.1.0.2", "rw"),
-            ("10.1.0.4/31", "r"),
-            ("10.1.0.9", "w"),
-        ]);
+        let twice = clients(&[("10.1.0.0/30", "rw"), ("10.1.0.2", "rw"), ("10.1.0.4/31", "r"), ("10.1.0.9", "w")]);
         assert_eq!(twice.check(), Ok(()));
         let addresses = twice.addresses().into_iter();
-        let words: Vec<String> = addresses
-            .map(|(address, rights)| format!("{address} {}", rights.word()))
-            .collect();
-        let expected = [
-            "10.1.0.0 rw",
-            "10.1.0.1 rw",
-            "10.1.0.2 rw",
-            "10.1.0.3 rw",
-            "10.1.0.4 r",
-            "10.1.0.5 r",
-            "10.1.0.9 w",
-        ];
+        let words: Vec<String> = addresses.map(|(address, rights)| format!("{address} {}", rights.word())).collect();
+        let expected =
+            ["10.1.0.0 rw", "10.1.0.1 rw", "10.1.0.2 rw", "10.1.0.3 rw", "10.1.0.4 r", "10.1.0.5 r", "10.1.0.9 w"];
         assert_eq!(words, expected);
         refused(
             &[("10.1.0.0/24", "rw"), ("10.1.0.0/25", "rw"), ("10.1.0.255", "r")],

@@ -14,19 +14,8 @@ pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> 
             values.push(ValueChange::new(name, from, to));
         }
     };
-    let tag = |config: &PoolConfig| {
-        config
-            .rules
-            .hash_tag
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default()
-    };
-    value(
-        "hash",
-        before.rules.hash.name().to_owned(),
-        after.rules.hash.name().to_owned(),
-    );
+    let tag = |config: &PoolConfig| config.rules.hash_tag.as_ref().map(ToString::to_string).unwrap_or_default();
+    value("hash", before.rules.hash.name().to_owned(), after.rules.hash.name().to_owned());
     let [from, to] = [before, after].map(|config| config.rules.distribution.name().to_owned());
     value("distribution", from, to);
     value("hash-tag", tag(before), tag(after));
@@ -62,13 +51,8 @@ pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> 
     });
     value("requests-per-second", from, to);
     value("home", before.home.clone(), after.home.clone());
-    let clients = |config: &PoolConfig| {
-        config
-            .clients
-            .iter()
-            .map(|(range, _)| range)
-            .collect::<BTreeSet<ClientRange>>()
-    };
+    let clients =
+        |config: &PoolConfig| config.clients.iter().map(|(range, _)| range).collect::<BTreeSet<ClientRange>>();
     for range in clients(before).union(&clients(after)) {
         let rights = |config: &PoolConfig| config.clients.get(*range).map_or("", ClientRights::word).to_owned();
         value(&format!("clients {range}"), rights(before), rights(after));

@@ -75,19 +75,13 @@ impl Pool {
             ..PoolConfig::clone(&self.config)
         };
         let differs_in_it_alone = self.config != *config && changed == **config;
-        differs_in_it_alone.then(|| Self {
-            config: config.clone(),
-            ..self.clone()
-        })
+        differs_in_it_alone.then(|| Self { config: config.clone(), ..self.clone() })
     }
 
     /// Returns the pool with a new version, for when data outside the pool that appears in its
     /// topology document has changed.
     pub fn with_version(&self, revision: Revision) -> Self {
-        Self {
-            version: revision,
-            ..self.clone()
-        }
+        Self { version: revision, ..self.clone() }
     }
 
     /// Returns the configuration that the pool will have once its pending splits complete.
@@ -106,13 +100,8 @@ impl Pool {
     /// Returns the pool as restored from a backup, with all versions raised to `revision`. Proxies
     /// may be running later versions than the backup's, with other addresses.
     pub fn restored(&self, revision: Revision) -> Self {
-        let mut pool = Self {
-            version: revision,
-            changed: revision,
-            moved: revision,
-            splits: Arc::default(),
-            ..self.clone()
-        };
+        let mut pool =
+            Self { version: revision, changed: revision, moved: revision, splits: Arc::default(), ..self.clone() };
         if !pool.readable.is_unknown() {
             pool.readable.version = revision;
         }
@@ -122,11 +111,7 @@ impl Pool {
     /// Returns the pool after the primary of `group` changed address. The cost does not grow with
     /// the pool's size, because a failed host may hold a thousand primaries.
     pub fn after_primary_change(&self, group: &GroupName, primary: Address, revision: Revision) -> Self {
-        let mut pool = Self {
-            version: revision,
-            moved: revision,
-            ..self.clone()
-        };
+        let mut pool = Self { version: revision, moved: revision, ..self.clone() };
         pool.readable.promoted(group, primary, revision);
         if defects::is_on(Mutation::TopologyKept) {
             pool.document = self.document.outdated();
@@ -259,11 +244,7 @@ impl PoolConfigError {
 impl PoolConfig {
     /// Creates a configuration with defaults for all other settings.
     pub fn new(rules: RingConfig, servers: Vec<PoolServer>) -> Self {
-        Self {
-            rules,
-            servers,
-            ..Self::default()
-        }
+        Self { rules, servers, ..Self::default() }
     }
 
     /// Assigns `servers` to `group`.
@@ -293,11 +274,7 @@ impl PoolConfig {
             if !names.contains(whole) || self.parts.contains_key(whole) {
                 return Err(PoolConfigError::NoWhole(part.clone(), whole.clone()));
             }
-            if self
-                .servers
-                .iter()
-                .any(|server| server.name == *part && server.weight != 1)
-            {
+            if self.servers.iter().any(|server| server.name == *part && server.weight != 1) {
                 return Err(PoolConfigError::WeighedPart(part.clone()));
             }
         }
@@ -376,18 +353,9 @@ mod tests {
         let name = |text| ServerName::new(text).unwrap();
         assert_eq!(config(&[("a", 1), ("b", 2)]).check(), Ok(()));
         assert_eq!(config(&[]).check(), Err(PoolConfigError::NoServers));
-        assert_eq!(
-            config(&[("a", 1), ("a", 1)]).check(),
-            Err(PoolConfigError::SameName(name("a")))
-        );
-        assert_eq!(
-            config(&[("a", 1), ("b", 0)]).check(),
-            Err(PoolConfigError::NoWeight(name("b")))
-        );
-        assert_eq!(
-            config(&[("a", 1), ("b", i32::MAX as u32)]).check(),
-            Err(PoolConfigError::TooHeavy)
-        );
+        assert_eq!(config(&[("a", 1), ("a", 1)]).check(), Err(PoolConfigError::SameName(name("a"))));
+        assert_eq!(config(&[("a", 1), ("b", 0)]).check(), Err(PoolConfigError::NoWeight(name("b"))));
+        assert_eq!(config(&[("a", 1), ("b", i32::MAX as u32)]).check(), Err(PoolConfigError::TooHeavy));
     }
 
     #[test]

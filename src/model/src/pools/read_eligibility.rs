@@ -91,11 +91,7 @@ pub fn read_eligibility(
 /// Returns the lag in bytes of a replica that replicates from the keeper, and so is not listed by
 /// the primary. Compares its offset with the primary's offset at the time of its INFO.
 fn behind_keeper(group: &Group, info: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
-    let replid = &info
-        .lineage
-        .as_ref()
-        .filter(|_| group.replicates_from_keeper(info))?
-        .replid;
+    let replid = &info.lineage.as_ref().filter(|_| group.replicates_from_keeper(info))?.replid;
     let written = primary.offset_history.offset_at(replid, seen.last_info_at?)?;
     Some(written.saturating_sub(info.replica_offset))
 }
@@ -114,10 +110,7 @@ mod tests {
     #[test]
     fn a_replica_behind_a_keeper_is_judged_by_its_own_offset() {
         let mut group = group();
-        let copy = Member {
-            synced: true,
-            ..member("b")
-        };
+        let copy = Member { synced: true, ..member("b") };
         group.members.insert(ADDRESSES[1], copy);
         group.members.remove(&KEEPER);
         group.keeper = Some(KEEPER);
@@ -139,22 +132,12 @@ mod tests {
             of_replica.replica_offset = offset;
             (of_replica.primary_host, of_replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
             of_replica.primary = Some(KEEPER);
-            let primary = Sighting {
-                offset_history: Arc::new(written.clone()),
-                ..up(of_primary.clone(), 20_000)
-            };
+            let primary = Sighting { offset_history: Arc::new(written.clone()), ..up(of_primary.clone(), 20_000) };
             let seen = BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], up(of_replica, 15_000))]);
-            let rules = ReadRules {
-                max_replica_lag_bytes: 100,
-                ..ReadRules::default()
-            };
+            let rules = ReadRules { max_replica_lag_bytes: 100, ..ReadRules::default() };
             read_eligibility(&group, ADDRESSES[1], &rules, &seen)
         };
-        assert_eq!(
-            judged(5_000),
-            ReadEligibility::Eligible,
-            "what was written since its INFO does not count"
-        );
+        assert_eq!(judged(5_000), ReadEligibility::Eligible, "what was written since its INFO does not count");
         assert_eq!(judged(4_000), ReadEligibility::Lagging(Some(1_000)));
     }
 }

@@ -39,12 +39,7 @@ mod tests {
 
     #[test]
     fn only_missing_events_are_added() {
-        for (present, wanted) in [
-            ("", Some("Exeh")),
-            ("xE", Some("xEeh")),
-            ("AK", Some("AKE")),
-            ("AE", None),
-        ] {
+        for (present, wanted) in [("", Some("Exeh")), ("xE", Some("xEeh")), ("AK", Some("AKE")), ("AE", None)] {
             assert_eq!(with_key_events(present).as_deref(), wanted);
         }
     }

@@ -97,9 +97,7 @@ impl TopologyReads {
             chosen.map(|replica| replica.address).collect()
         };
         let servers = self.replicas.iter();
-        servers
-            .map(|(server, replicas)| (server.clone(), near(replicas)))
-            .collect()
+        servers.map(|(server, replicas)| (server.clone(), near(replicas))).collect()
     }
 }
 
@@ -131,11 +129,7 @@ mod tests {
 
     fn near(reads: &TopologyReads, home: &str) -> Vec<String> {
         let servers = reads.nearest_replicas(home);
-        servers
-            .values()
-            .flatten()
-            .map(|address| address.ip.to_string())
-            .collect()
+        servers.values().flatten().map(|address| address.ip.to_string()).collect()
     }
 
     #[test]
@@ -146,12 +140,7 @@ mod tests {
         for elsewhere in ["sh", ""] {
             assert_eq!(near(&reads, elsewhere), ["10.1.0.2", "10.9.0.2", "10.9.0.3"]);
         }
-        for (ip, region) in [
-            ("10.1.7.7", "bj"),
-            ("::ffff:10.9.7.7", "nj"),
-            ("fd01::1", "bj"),
-            ("172.17.0.2", ""),
-        ] {
+        for (ip, region) in [("10.1.7.7", "bj"), ("::ffff:10.9.7.7", "nj"), ("fd01::1", "bj"), ("172.17.0.2", "")] {
             assert_eq!(reads.region_of(ip.parse().unwrap()), region, "{ip}");
         }
     }

@@ -171,11 +171,7 @@ pub struct ClusterSettings {
 impl ClusterView {
     /// Returns the `CLUSTER NODES` line for `id`, which may be the reporting node itself.
     pub fn line(&self, id: &ClusterNodeId) -> Option<&NodeLine> {
-        if *id == self.id {
-            Some(&self.own)
-        } else {
-            self.others.get(id)
-        }
+        if *id == self.id { Some(&self.own) } else { self.others.get(id) }
     }
 
     pub fn lines(&self) -> impl Iterator<Item = (&ClusterNodeId, &NodeLine)> {

@@ -255,10 +255,7 @@ impl SlotWork {
     /// Returns the migration options in effect, given those of the fleet file.
     pub fn migration(&self, configured: MigrationOptions) -> MigrationOptions {
         let own = self.options.migration;
-        MigrationOptions {
-            rate: own.rate.or(configured.rate),
-            key_by_key: own.key_by_key || configured.key_by_key,
-        }
+        MigrationOptions { rate: own.rate.or(configured.rate), key_by_key: own.key_by_key || configured.key_by_key }
     }
 
     /// The slots that are left to move.

@@ -144,17 +144,11 @@ mod tests {
         assert_eq!(some.complement().to_string(), "6-9, 31-16383");
         assert_eq!(some.complement().complement(), some);
         assert_eq!(some.lowest(8).to_string(), "0-5, 10-11");
-        assert_eq!(
-            [5, 6, 10, 31].map(|slot| some.contains(slot)),
-            [true, false, true, false]
-        );
+        assert_eq!([5, 6, 10, 31].map(|slot| some.contains(slot)), [true, false, true, false]);
         assert!(Slots::all().complement().is_empty());
         assert_eq!(some.without(&slots(&[(3, 12)])).to_string(), "0-2, 13-30");
         let (second, third) = (slots(&[(5, 11), (29, 40)]), slots(&[(12, 12), (41, 41)]));
-        assert_eq!(
-            Slots::overlapping([&some, &second, &third]).to_string(),
-            "5, 10-12, 29-30"
-        );
+        assert_eq!(Slots::overlapping([&some, &second, &third]).to_string(), "5, 10-12, 29-30");
         assert!(Slots::overlapping([&some, &some.complement()]).is_empty());
     }
 }

@@ -156,10 +156,7 @@ impl RedisClusterSnapshot {
 
     /// Returns the members without an address that are dead and have no slots.
     pub fn ghosts(&self) -> impl Iterator<Item = &ClusterNodeId> {
-        self.unaddressed
-            .iter()
-            .filter(|(_, line)| is_ghost(line))
-            .map(|(id, _)| id)
+        self.unaddressed.iter().filter(|(_, line)| is_ghost(line)).map(|(id, _)| id)
     }
 
     /// Returns the announced host names of other members that do not resolve.
@@ -195,8 +192,7 @@ impl RedisClusterSnapshot {
     /// The replicas of a shard that are in sync.
     pub fn in_sync_replicas(&self, shard: ShardNumber) -> impl Iterator<Item = (&ClusterNodeId, &ObservedClusterNode)> {
         let primary = self.primary(shard);
-        self.replicas(shard)
-            .filter(move |(_, node)| primary.is_some_and(|(_, primary)| node.is_in_sync_with(primary)))
+        self.replicas(shard).filter(move |(_, node)| primary.is_some_and(|(_, primary)| node.is_in_sync_with(primary)))
     }
 
     /// Whether more than half of the primaries remain after excluding those selected by `is_away`.
@@ -213,9 +209,7 @@ impl RedisClusterSnapshot {
     /// Returns a node that is neither up nor confirmed down. No repairs are made while there is
     /// one.
     pub fn unknown_node(&self) -> Option<&ObservedClusterNode> {
-        self.nodes
-            .values()
-            .find(|node| !node.is_up() && node.down_ms().is_none())
+        self.nodes.values().find(|node| !node.is_up() && node.down_ms().is_none())
     }
 
     /// Whether all nodes are up and agree, every slot has exactly one owner that takes writes, and

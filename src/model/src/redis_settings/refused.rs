@@ -69,18 +69,12 @@ const OTHERS: &[(&str, &str)] = &[
         "cluster-replica-no-failover",
         "with the same value everywhere, no replica would take over. Set it on the instance, in redis.conf",
     ),
-    (
-        "masteruser",
-        "it must change together with the password. See the security section of the manual",
-    ),
+    ("masteruser", "it must change together with the password. See the security section of the manual"),
     (
         "replica-priority",
         "with the same value everywhere, no replica is preferred, and with 0 none is promoted. Set it on the instance, in redis.conf",
     ),
-    (
-        "replica-read-only",
-        "writes to a replica are lost. Set it on the instance, in redis.conf",
-    ),
+    ("replica-read-only", "writes to a replica are lost. Set it on the instance, in redis.conf"),
 ];
 
 /// Returns why a Redis setting cannot be managed fleet-wide, and what to do instead.
@@ -117,9 +111,7 @@ pub fn is_per_instance(name: &str) -> bool {
 /// Whether the setting's value must be hidden. Matches on the name's suffix, because forks use
 /// their own names: `masterauth` is `primaryauth` in Valkey.
 pub fn is_secret(name: &str) -> bool {
-    ["auth", "pass", "password", "secret"]
-        .iter()
-        .any(|end| name.ends_with(end))
+    ["auth", "pass", "password", "secret"].iter().any(|end| name.ends_with(end))
 }
 
 #[cfg(test)]

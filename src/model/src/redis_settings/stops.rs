@@ -136,47 +136,28 @@ pub fn disruptions(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTree
     };
 
     let max_lag = number("min-slaves-max-lag").unwrap_or(MAX_LAG_S);
-    let min_replicas = number("min-slaves-to-write")
-        .filter(|_| is_primary && max_lag > 0)
-        .unwrap_or(0);
+    let min_replicas = number("min-slaves-to-write").filter(|_| is_primary && max_lag > 0).unwrap_or(0);
     let replicas = info.replicas(max_lag);
     note(SettingDisruption::TooFewReplicas, replicas < min_replicas);
-    note(
-        SettingDisruption::WritesAfterFailover,
-        min_replicas > 0 && replicas == min_replicas,
-    );
+    note(SettingDisruption::WritesAfterFailover, min_replicas > 0 && replicas == min_replicas);
 
     let limit = size("maxmemory").unwrap_or(0);
-    let used = info
-        .number("used_memory")
-        .saturating_sub(info.number("mem_not_counted_for_evict"));
+    let used = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"));
     let policy = value("maxmemory-policy").unwrap_or_default();
     let may_delete = match policy.as_str() {
         "noeviction" => false,
         policy => !policy.starts_with("volatile") || info.has_expiring_keys(),
     };
-    note(
-        SettingDisruption::Full,
-        is_primary && limit > 0 && used > limit && !may_delete,
-    );
+    note(SettingDisruption::Full, is_primary && limit > 0 && used > limit && !may_delete);
 
     let saves = value("save").is_some_and(|points| !points.is_empty());
     let has_failed = info.field("rdb_last_bgsave_status") == Some("err");
-    note(
-        SettingDisruption::FailedSave,
-        is_primary && has_failed && saves && is_yes("stop-writes-on-bgsave-error"),
-    );
+    note(SettingDisruption::FailedSave, is_primary && has_failed && saves && is_yes("stop-writes-on-bgsave-error"));
 
     let connections = info.number("connected_clients") + info.number("connected_slaves");
-    note(
-        SettingDisruption::Clients,
-        number("maxclients").is_some_and(|most| most <= connections),
-    );
+    note(SettingDisruption::Clients, number("maxclients").is_some_and(|most| most <= connections));
     let is_cut_off = !is_primary && info.field("master_link_status") == Some("down");
-    note(
-        SettingDisruption::StaleReads,
-        is_cut_off && value("slave-serve-stale-data").as_deref() == Some("no"),
-    );
+    note(SettingDisruption::StaleReads, is_cut_off && value("slave-serve-stale-data").as_deref() == Some("no"));
 
     let limits = value("client-output-buffer-limit").and_then(|text| buffer_limits(&text));
     let is_small = |class: usize| {
@@ -206,10 +187,7 @@ pub fn disruptions(value: &dyn Fn(&str) -> Option<String>, info: &[u8]) -> BTree
 /// Returns a synthetic INFO reply for the primary of a new group whose replicas are all in sync.
 pub fn info_of_new_group(replicas: usize) -> String {
     let lines = (0..replicas).map(|number| format!("slave{number}:state=online,lag=0\r\n"));
-    format!(
-        "role:master\r\nconnected_slaves:{replicas}\r\n{}",
-        lines.collect::<String>()
-    )
+    format!("role:master\r\nconnected_slaves:{replicas}\r\n{}", lines.collect::<String>())
 }
 
 /// The raw text of an INFO reply.
@@ -237,20 +215,14 @@ impl<'a> RawInfo<'a> {
             let number = field.strip_prefix("slave").map(str::parse::<u32>);
             matches!(number, Some(Ok(_)))
                 && part("state=") == Some("online")
-                && part("lag=")
-                    .and_then(|lag| lag.parse::<u64>().ok())
-                    .is_some_and(|lag| lag <= max_lag)
+                && part("lag=").and_then(|lag| lag.parse::<u64>().ok()).is_some_and(|lag| lag <= max_lag)
         };
         self.lines().filter(is_good).count() as u64
     }
 
     fn has_expiring_keys(self) -> bool {
         let mut databases = self.lines().filter(|(field, _)| field.starts_with("db"));
-        databases.any(|(_, value)| {
-            value
-                .split(',')
-                .any(|part| part.starts_with("expires=") && part != "expires=0")
-        })
+        databases.any(|(_, value)| value.split(',').any(|part| part.starts_with("expires=") && part != "expires=0"))
     }
 }
 
@@ -290,53 +262,17 @@ mod tests {
     #[test]
     fn each_setting_stops_what_it_stops_in_redis() {
         for (info, settings, stop) in [
-            (
-                PRIMARY,
-                &[("min-slaves-to-write", "2")][..],
-                SettingDisruption::TooFewReplicas,
-            ),
-            (
-                PRIMARY,
-                &[("min-slaves-to-write", "1")],
-                SettingDisruption::WritesAfterFailover,
-            ),
-            (
-                PRIMARY,
-                &[("maxmemory", "1000000"), ("maxmemory-policy", "noeviction")],
-                SettingDisruption::Full,
-            ),
-            (
-                PRIMARY,
-                &[("maxmemory", "1000000"), ("maxmemory-policy", "volatile-lru")],
-                SettingDisruption::Full,
-            ),
-            (
-                PRIMARY,
-                &[("stop-writes-on-bgsave-error", "yes"), ("save", "60 1")],
-                SettingDisruption::FailedSave,
-            ),
+            (PRIMARY, &[("min-slaves-to-write", "2")][..], SettingDisruption::TooFewReplicas),
+            (PRIMARY, &[("min-slaves-to-write", "1")], SettingDisruption::WritesAfterFailover),
+            (PRIMARY, &[("maxmemory", "1000000"), ("maxmemory-policy", "noeviction")], SettingDisruption::Full),
+            (PRIMARY, &[("maxmemory", "1000000"), ("maxmemory-policy", "volatile-lru")], SettingDisruption::Full),
+            (PRIMARY, &[("stop-writes-on-bgsave-error", "yes"), ("save", "60 1")], SettingDisruption::FailedSave),
             (PRIMARY, &[("maxclients", "31")], SettingDisruption::Clients),
-            (
-                REPLICA,
-                &[("slave-serve-stale-data", "no")],
-                SettingDisruption::StaleReads,
-            ),
-            (
-                PRIMARY,
-                &[("client-output-buffer-limit", "normal 1kb 0 0")],
-                SettingDisruption::LargeClients,
-            ),
-            (
-                PRIMARY,
-                &[("client-output-buffer-limit", "replica 0 64kb 1")],
-                SettingDisruption::ReplicaBuffer,
-            ),
+            (REPLICA, &[("slave-serve-stale-data", "no")], SettingDisruption::StaleReads),
+            (PRIMARY, &[("client-output-buffer-limit", "normal 1kb 0 0")], SettingDisruption::LargeClients),
+            (PRIMARY, &[("client-output-buffer-limit", "replica 0 64kb 1")], SettingDisruption::ReplicaBuffer),
             (PRIMARY, &[("repl-timeout", "5")], SettingDisruption::ReplicaTimeout),
-            (
-                REPLICA,
-                &[("repl-timeout", "3"), ("repl-ping-slave-period", "3")],
-                SettingDisruption::ReplicaTimeout,
-            ),
+            (REPLICA, &[("repl-timeout", "3"), ("repl-ping-slave-period", "3")], SettingDisruption::ReplicaTimeout),
             (PRIMARY, &[("timeout", "5")], SettingDisruption::IdleClients(5)),
         ] {
             assert_eq!(found(info, settings), [stop], "{settings:?}");
@@ -346,28 +282,13 @@ mod tests {
     #[test]
     fn usual_settings_stop_nothing() {
         for (info, settings) in [
-            (
-                PRIMARY,
-                &[("min-slaves-to-write", "3"), ("min-slaves-max-lag", "0")][..],
-            ),
-            (
-                PRIMARY,
-                &[("maxmemory", "1000000"), ("maxmemory-policy", "allkeys-lru")],
-            ),
+            (PRIMARY, &[("min-slaves-to-write", "3"), ("min-slaves-max-lag", "0")][..]),
+            (PRIMARY, &[("maxmemory", "1000000"), ("maxmemory-policy", "allkeys-lru")]),
             (PRIMARY, &[("maxmemory", "0"), ("maxmemory-policy", "noeviction")]),
             (PRIMARY, &[("stop-writes-on-bgsave-error", "yes"), ("save", "")]),
-            (
-                PRIMARY,
-                &[("maxclients", "10000"), ("timeout", "0"), ("repl-timeout", "60")],
-            ),
-            (
-                PRIMARY,
-                &[("client-output-buffer-limit", "normal 0 0 0 slave 268435456 67108864 60")],
-            ),
-            (
-                REPLICA,
-                &[("min-slaves-to-write", "1"), ("slave-serve-stale-data", "yes")],
-            ),
+            (PRIMARY, &[("maxclients", "10000"), ("timeout", "0"), ("repl-timeout", "60")]),
+            (PRIMARY, &[("client-output-buffer-limit", "normal 0 0 0 slave 268435456 67108864 60")]),
+            (REPLICA, &[("min-slaves-to-write", "1"), ("slave-serve-stale-data", "yes")]),
         ] {
             assert_eq!(found(info, settings), [], "{settings:?}");
         }
@@ -376,19 +297,12 @@ mod tests {
     #[test]
     fn only_what_a_change_begins_to_stop_counts() {
         let before = BTreeSet::from([SettingDisruption::Full, SettingDisruption::IdleClients(300)]);
-        let after = BTreeSet::from([
-            SettingDisruption::Full,
-            SettingDisruption::IdleClients(5),
-            SettingDisruption::Clients,
-        ]);
+        let after =
+            BTreeSet::from([SettingDisruption::Full, SettingDisruption::IdleClients(5), SettingDisruption::Clients]);
         assert_eq!(
             new_disruptions(&before, &after),
             BTreeSet::from([SettingDisruption::Clients, SettingDisruption::IdleClients(5)])
         );
-        assert_eq!(
-            new_disruptions(&after, &before),
-            BTreeSet::new(),
-            "idle clients may stay for longer"
-        );
+        assert_eq!(new_disruptions(&after, &before), BTreeSet::new(), "idle clients may stay for longer");
     }
 }

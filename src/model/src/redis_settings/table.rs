@@ -11,22 +11,13 @@ const MIB: u64 = 1 << 20;
 const BACKLOG_MIN: u64 = 16 << 10;
 
 const fn row(name: &'static str, kind: RedisValueKind, since: &'static str) -> RedisSetting {
-    RedisSetting {
-        name,
-        wire_name: name,
-        kind,
-        since,
-        effect: SettingSideEffect::Plain,
-    }
+    RedisSetting { name, wire_name: name, kind, since, effect: SettingSideEffect::Plain }
 }
 
 impl RedisSetting {
     /// Sets the setting's original name, by which old versions know it.
     const fn was(self, first_name: &'static str) -> Self {
-        Self {
-            wire_name: first_name,
-            ..self
-        }
+        Self { wire_name: first_name, ..self }
     }
 
     const fn deletes_keys(self) -> Self {
@@ -57,11 +48,7 @@ pub const TABLE: &[RedisSetting] = &[
     row("aof-load-truncated", RedisValueKind::Switch, "3.0"),
     row("aof-rewrite-incremental-fsync", RedisValueKind::Switch, "2.8"),
     row("aof-use-rdb-preamble", RedisValueKind::Switch, "4.0"),
-    row(
-        "appendfsync",
-        RedisValueKind::Choice(&["always", "everysec", "no"]),
-        "2.8",
-    ),
+    row("appendfsync", RedisValueKind::Choice(&["always", "everysec", "no"]), "2.8"),
     row("auto-aof-rewrite-min-size", size(0), "2.8"),
     row("auto-aof-rewrite-percentage", number(0, INT), "2.8"),
     row("busy-reply-threshold", number(0, LONG), "2.8").was("lua-time-limit"),
@@ -84,11 +71,7 @@ pub const TABLE: &[RedisSetting] = &[
     row("lfu-log-factor", number(0, INT), "4.0"),
     row("list-compress-depth", number(0, INT), "3.2"),
     row("list-max-listpack-size", number(-5, INT), "3.2").was("list-max-ziplist-size"),
-    row(
-        "loglevel",
-        RedisValueKind::Choice(&["debug", "verbose", "notice", "warning"]),
-        "2.8",
-    ),
+    row("loglevel", RedisValueKind::Choice(&["debug", "verbose", "notice", "warning"]), "2.8"),
     row("maxclients", number(1, INT), "2.8"),
     row("maxmemory", RedisValueKind::Memory, "2.8").deletes_keys(),
     row("maxmemory-clients", RedisValueKind::SizeOrShare, "7.0"),
@@ -119,11 +102,7 @@ pub const TABLE: &[RedisSetting] = &[
     row("repl-backlog-size", size(BACKLOG_MIN), "2.8"),
     row("repl-backlog-ttl", number(0, LONG), "2.8"),
     row("repl-disable-tcp-nodelay", RedisValueKind::Switch, "2.8"),
-    row(
-        "repl-diskless-load",
-        RedisValueKind::Choice(&["disabled", "on-empty-db", "swapdb"]),
-        "6.0",
-    ),
+    row("repl-diskless-load", RedisValueKind::Choice(&["disabled", "on-empty-db", "swapdb"]), "6.0"),
     row("repl-diskless-sync", RedisValueKind::Switch, "3.0"),
     row("repl-diskless-sync-delay", number(0, INT), "3.0"),
     row("repl-diskless-sync-max-replicas", number(0, INT), "7.0"),

@@ -79,9 +79,7 @@ impl RedisValueKind {
             }
             Self::SavePoints => save_points(value).ok_or_else(wrong),
             Self::BufferLimits => {
-                let limits = buffer_limits(value)
-                    .filter(|limits| !limits.is_empty())
-                    .ok_or_else(wrong)?;
+                let limits = buffer_limits(value).filter(|limits| !limits.is_empty()).ok_or_else(wrong)?;
                 let one = |(class, [hard, soft, seconds]): (&usize, &[u64; 3])| {
                     format!("{} {hard} {soft} {seconds}", CLASSES[*class])
                 };
@@ -144,11 +142,7 @@ impl fmt::Display for RedisValueKind {
             Self::Number { min, max } if *max >= i64::from(i32::MAX) => write!(f, "a number of at least {min}"),
             Self::Number { min, max } => write!(f, "a number from {min} to {max}"),
             Self::Size { min: 0 | 1 } => f.write_str("a size such as 64mb"),
-            Self::Size { min } => write!(
-                f,
-                "a size such as 64mb, at least {}",
-                self.display_value(&min.to_string())
-            ),
+            Self::Size { min } => write!(f, "a size such as 64mb, at least {}", self.display_value(&min.to_string())),
             Self::Memory => f.write_str("a size such as 12gb, or 0 for no limit"),
             Self::SizeOrShare => f.write_str("a size such as 1gb, or a share of maxmemory such as 5%"),
             Self::Choice(words) => f.write_str(&words.join(", ")),
@@ -290,14 +284,8 @@ mod tests {
         let limits = RedisValueKind::BufferLimits;
         let wanted = limits.normal("replica 1gb 256mb 60").unwrap();
         assert_eq!(wanted, "slave 1073741824 268435456 60");
-        assert!(limits.holds(
-            &wanted,
-            "normal 0 0 0 slave 1073741824 268435456 60 pubsub 33554432 8388608 60"
-        ));
-        assert!(!limits.holds(
-            &wanted,
-            "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"
-        ));
+        assert!(limits.holds(&wanted, "normal 0 0 0 slave 1073741824 268435456 60 pubsub 33554432 8388608 60"));
+        assert!(!limits.holds(&wanted, "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"));
         for wrong in ["", "replica 1gb", "master 0 0 0", "replica 1gb 1gb -1"] {
             assert!(limits.normal(wrong).is_err(), "{wrong}");
         }

@@ -50,13 +50,7 @@ pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ClusterNodesError>
         }
     }
     let ParsedNodeLine { id, node, marks, .. } = own.ok_or(ClusterNodesError::Myself)?;
-    Ok(ClusterView {
-        id,
-        own: node,
-        others,
-        marks,
-        has_handshake,
-    })
+    Ok(ClusterView { id, own: node, others, marks, has_handshake })
 }
 
 /// Parses `id ip:port@bus[,hostname...] flags primary ping pong epoch link slots...`.
@@ -84,22 +78,8 @@ fn read_line(text: &str) -> Option<ParsedNodeLine> {
         (false, true) => FailureFlag::Suspected,
         (false, false) => FailureFlag::No,
     };
-    let node = NodeLine {
-        address,
-        name,
-        bus_port,
-        primary,
-        epoch,
-        failing,
-        slots: slots.into_iter().collect(),
-    };
-    Some(ParsedNodeLine {
-        id,
-        node,
-        is_own: has("myself"),
-        is_handshake: has("handshake"),
-        marks,
-    })
+    let node = NodeLine { address, name, bus_port, primary, epoch, failing, slots: slots.into_iter().collect() };
+    Some(ParsedNodeLine { id, node, is_own: has("myself"), is_handshake: has("handshake"), marks })
 }
 
 /// Parses `ip:port@bus`. IPv6 addresses have no brackets, and a node that has not met another one
@@ -111,10 +91,7 @@ fn read_place(word: &str) -> Option<(Option<Address>, Option<HostPort>, Option<u
         None => (place, None),
     };
     let (ip, port) = place.rsplit_once(':')?;
-    let name = HostPort {
-        host: ip.to_owned(),
-        port: port.parse().ok()?,
-    };
+    let name = HostPort { host: ip.to_owned(), port: port.parse().ok()? };
     let is_name = name.ip().is_none() && HostName::new(ip).is_ok();
     Some((Address::parse(ip, port).ok(), is_name.then_some(name), bus_port))
 }

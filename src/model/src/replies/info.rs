@@ -187,12 +187,7 @@ impl RawInfoFields {
     /// Parses the `dbN` and `slaveN` fields.
     fn take_numbered(&mut self, key: &str, value: &str) {
         if is_numbered(key, "db") {
-            let count = |name| {
-                value
-                    .split(',')
-                    .find_map(|part| part.strip_prefix(name))
-                    .map_or(0, number)
-            };
+            let count = |name| value.split(',').find_map(|part| part.strip_prefix(name)).map_or(0, number);
             self.capacity.last_database = self.capacity.last_database.max(number(&key["db".len()..]));
             self.keys = self.keys.saturating_add(count("keys="));
             self.volatile_keys = self.volatile_keys.saturating_add(count("expires="));

@@ -29,11 +29,7 @@ pub enum QueryErrorKind {
 
 impl QueryError {
     pub fn new(kind: QueryErrorKind, message: impl Display) -> Self {
-        Self {
-            kind,
-            lacks_password: false,
-            message: message.to_string(),
-        }
+        Self { kind, lacks_password: false, message: message.to_string() }
     }
 
     /// Creates an error of kind `Other`, which no decision depends on.

@@ -80,11 +80,7 @@ pub fn is_access_error(text: &str) -> bool {
 /// commands that are sent. Other errors are unchanged.
 pub fn with_rename_hint(text: &str) -> Cow<'_, str> {
     if text.starts_with("ERR unknown command") {
-        return format!(
-            "{} (if the instance renames it, set rename-command of the group)",
-            text.trim_end()
-        )
-        .into();
+        return format!("{} (if the instance renames it, set rename-command of the group)", text.trim_end()).into();
     }
     text.into()
 }
@@ -113,11 +109,7 @@ mod tests {
         ] {
             assert!(is_access_error(refusal), "{refusal}");
         }
-        for other in [
-            "LOADING Redis is loading the dataset in memory",
-            "BUSY Redis is busy",
-            "ERR unknown command",
-        ] {
+        for other in ["LOADING Redis is loading the dataset in memory", "BUSY Redis is busy", "ERR unknown command"] {
             assert!(!is_access_error(other), "{other}");
         }
     }

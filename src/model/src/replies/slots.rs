@@ -90,43 +90,19 @@ mod tests {
     #[test]
     fn a_migration_runs_until_the_node_that_leads_it_has_ended_it() {
         for (fields, [operation, state], expected) in [
-            (
-                ["slots", "last_error"],
-                ["import", "accumulate-buffer"],
-                [true, true, false],
-            ),
+            (["slots", "last_error"], ["import", "accumulate-buffer"], [true, true, false]),
             (["slots", "last_error"], ["import", "failed"], [true, true, true]),
             (["slots", "last_error"], ["migrate", "failed"], [false, false, true]),
             (["slots", "last_error"], ["import", "canceled"], [false, true, false]),
-            (
-                ["slot_ranges", "message"],
-                ["EXPORT", "snapshotting"],
-                [true, true, false],
-            ),
+            (["slot_ranges", "message"], ["EXPORT", "snapshotting"], [true, true, false]),
             (["slot_ranges", "message"], ["EXPORT", "failed"], [false, true, true]),
             (["slot_ranges", "message"], ["IMPORT", "success"], [false, false, false]),
         ] {
             let [slots, fault] = fields;
-            let words = [
-                "operation",
-                operation,
-                "state",
-                state,
-                slots,
-                "0-10 33-33",
-                fault,
-                "why",
-            ];
+            let words = ["operation", operation, "state", state, slots, "0-10 33-33", fault, "why"];
             let found = parse_migrations(&Reply::Array(vec![Reply::Array(Reply::bulks(words))])).remove(0);
-            assert_eq!(
-                [found.is_running, found.is_initiator, found.has_failed],
-                expected,
-                "{words:?}"
-            );
-            assert_eq!(
-                (found.slots.to_string().as_str(), found.error.as_str()),
-                ("0-10, 33", "why")
-            );
+            assert_eq!([found.is_running, found.is_initiator, found.has_failed], expected, "{words:?}");
+            assert_eq!((found.slots.to_string().as_str(), found.error.as_str()), ("0-10, 33", "why"));
         }
         assert!(parse_migrations(&Reply::error("ERR unknown subcommand")).is_empty());
     }

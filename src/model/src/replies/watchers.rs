@@ -25,10 +25,7 @@ fn watcher(line: ClientLine<'_>) -> Option<SentinelSubscriber> {
     let id = line.field("name")?.strip_prefix("sentinel-")?.strip_suffix("-pubsub")?;
     let good = (1..=40).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let address: SocketAddr = line.field("addr")?.parse().ok()?;
-    good.then(|| SentinelSubscriber {
-        id: id.to_owned(),
-        ip: address.ip(),
-    })
+    good.then(|| SentinelSubscriber { id: id.to_owned(), ip: address.ip() })
 }
 
 #[cfg(test)]
@@ -43,10 +40,7 @@ mod tests {
                      id=6 addr=10.0.0.7:1 name=cfgserver-0123abcd-probe\nid=7 addr=10.0.0.7:1 name=\n\
                      id=8 addr=x name=sentinel-0123abcd-pubsub\nid=9 addr=10.0.0.7:1 name=sentinel--pubsub\n\
                      id=10 name=sentinel-0123abcd-pubsub\n\xff\xfe\n";
-        let found: Vec<_> = sentinel_subscribers(list)
-            .into_iter()
-            .map(|one| (one.id, one.ip.to_string()))
-            .collect();
+        let found: Vec<_> = sentinel_subscribers(list).into_iter().map(|one| (one.id, one.ip.to_string())).collect();
         let expected = [("0123abcd", "10.0.0.9"), ("9abcdef0", "fd00::9")];
         assert_eq!(found, expected.map(|(id, ip)| (id.to_owned(), ip.to_owned())));
     }

@@ -31,12 +31,8 @@ impl ReplyLimits {
     };
 
     /// Limits for replies that carry application values or key lists.
-    pub const DATA: Self = Self {
-        elements_max: 1 << 20,
-        bulk_bytes_max: 512 << 20,
-        reply_bytes_max: 1 << 30,
-        ..Self::INSTANCE
-    };
+    pub const DATA: Self =
+        Self { elements_max: 1 << 20, bulk_bytes_max: 512 << 20, reply_bytes_max: 1 << 30, ..Self::INSTANCE };
 
     /// Limits for replies from other nodes.
     pub const PEER: Self = Self {
@@ -86,13 +82,7 @@ pub(super) struct Boundary {
 
 impl Boundary {
     pub(super) fn new(limits: ReplyLimits) -> Self {
-        Self {
-            limits,
-            position: 0,
-            scanned: 0,
-            open: Vec::new(),
-            elements: 0,
-        }
+        Self { limits, position: 0, scanned: 0, open: Vec::new(), elements: 0 }
     }
 
     /// Continues the scan. `bytes` start with the reply and have only grown since the last call. Returns the length of

@@ -32,9 +32,7 @@ impl RequestLimits {
 
     /// Returns how much memory these arguments take.
     pub fn cost_of<'a>(arguments: impl IntoIterator<Item = &'a Bytes>) -> usize {
-        let costs = arguments
-            .into_iter()
-            .map(|argument| argument.len() + Self::ARGUMENT_BYTES);
+        let costs = arguments.into_iter().map(|argument| argument.len() + Self::ARGUMENT_BYTES);
         costs.sum()
     }
 
@@ -121,10 +119,7 @@ pub enum ProtocolError {
 impl ProtocolError {
     /// Whether a well-formed request gets this error if it exceeds a limit.
     pub fn may_be_about_size(self) -> bool {
-        matches!(
-            self,
-            Self::MultibulkLength | Self::BulkLength | Self::InlineTooBig | Self::RequestTooBig
-        )
+        matches!(self, Self::MultibulkLength | Self::BulkLength | Self::InlineTooBig | Self::RequestTooBig)
     }
 }
 
@@ -180,10 +175,7 @@ impl RequestDecoder {
     /// Creates a decoder for high-volume streams whose requests are dropped roughly in order. Short
     /// arguments share allocations.
     pub fn for_stream(limits: RequestLimits) -> Self {
-        Self {
-            words: ArgAllocator::Shared(BytesMut::new()),
-            ..Self::new(limits)
-        }
+        Self { words: ArgAllocator::Shared(BytesMut::new()), ..Self::new(limits) }
     }
 
     pub fn set_limits(&mut self, limits: RequestLimits) {
@@ -318,9 +310,7 @@ impl RequestDecoder {
         }
         self.progress = RequestDecoderState::Start;
         self.counted_bytes = 0;
-        Ok(RequestDecodeStep::Complete(Request(std::mem::take(
-            &mut self.arguments,
-        ))))
+        Ok(RequestDecodeStep::Complete(Request(std::mem::take(&mut self.arguments))))
     }
 
     /// Removes a header line and returns its number. `None` when the line is incomplete.
@@ -382,11 +372,7 @@ fn small_header(bytes: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     if *bytes.get(at)? != kind {
         return None;
     }
-    let digits = bytes
-        .get(at + 1..)?
-        .iter()
-        .take(4)
-        .take_while(|byte| byte.is_ascii_digit());
+    let digits = bytes.get(at + 1..)?.iter().take(4).take_while(|byte| byte.is_ascii_digit());
     let (mut number, mut length) = (0, 0);
     for digit in digits {
         number = number * 10 + usize::from(digit - b'0');

@@ -46,10 +46,7 @@ pub fn request<const N: usize>(parts: [&str; N]) -> Vec<Bytes> {
 }
 
 /// Appends a request: an array of bulk strings.
-#[expect(
-    clippy::expect_used,
-    reason = "the library first extends the buffer by the frame's length"
-)]
+#[expect(clippy::expect_used, reason = "the library first extends the buffer by the frame's length")]
 pub fn encode_request(arguments: &[impl AsRef<[u8]>], out: &mut BytesMut) {
     let words = arguments.iter().map(|word| BorrowedFrame::BulkString(word.as_ref()));
     let words: SmallVec<[_; 8]> = words.collect();
@@ -227,10 +224,7 @@ mod tests {
         assert_eq!(both(&Reply::Null), ("$-1\r\n".into(), "_\r\n".into()));
         assert_eq!(both(&Reply::NullArray), ("*-1\r\n".into(), "_\r\n".into()));
         let map = Reply::Map(vec![(Reply::bulk("k"), Reply::Integer(1))]);
-        assert_eq!(
-            both(&map),
-            ("*2\r\n$1\r\nk\r\n:1\r\n".into(), "%1\r\n$1\r\nk\r\n:1\r\n".into())
-        );
+        assert_eq!(both(&map), ("*2\r\n$1\r\nk\r\n:1\r\n".into(), "%1\r\n$1\r\nk\r\n:1\r\n".into()));
         let push = Reply::Push(vec![Reply::Integer(1)]);
         assert_eq!(both(&push), ("*1\r\n:1\r\n".into(), ">1\r\n:1\r\n".into()));
         let set = Reply::Set(vec![Reply::Integer(1)]);
@@ -271,102 +265,42 @@ mod tests {
         use redis_protocol::resp3::{self, types::OwnedFrame as Three, types::VerbatimStringFormat};
 
         let two = |text: &str| Two::BulkString(text.into());
-        let three = |text: &str| Three::BlobString {
-            data: text.into(),
-            attributes: None,
-        };
+        let three = |text: &str| Three::BlobString { data: text.into(), attributes: None };
         let words = || vec![Reply::bulk("a\r\nb"), Reply::bulk("")];
-        let (twos, threes) = (
-            || Two::Array(vec![two("a\r\nb"), two("")]),
-            || [three("a\r\nb"), three("")],
-        );
+        let (twos, threes) = (|| Two::Array(vec![two("a\r\nb"), two("")]), || [three("a\r\nb"), three("")]);
         let cases = [
-            (
-                Reply::OK,
-                Two::SimpleString("OK".into()),
-                Three::SimpleString {
-                    data: "OK".into(),
-                    attributes: None,
-                },
-            ),
+            (Reply::OK, Two::SimpleString("OK".into()), Three::SimpleString { data: "OK".into(), attributes: None }),
             (
                 Reply::error("ERR a\nb"),
                 Two::Error("ERR a b".into()),
-                Three::SimpleError {
-                    data: "ERR a b".into(),
-                    attributes: None,
-                },
+                Three::SimpleError { data: "ERR a b".into(), attributes: None },
             ),
-            (
-                Reply::Integer(i64::MIN),
-                Two::Integer(i64::MIN),
-                Three::Number {
-                    data: i64::MIN,
-                    attributes: None,
-                },
-            ),
+            (Reply::Integer(i64::MIN), Two::Integer(i64::MIN), Three::Number { data: i64::MIN, attributes: None }),
             (Reply::Null, Two::Null, Three::Null),
             (Reply::NullArray, Two::Null, Three::Null),
-            (
-                Reply::Array(words()),
-                twos(),
-                Three::Array {
-                    data: threes().into(),
-                    attributes: None,
-                },
-            ),
-            (
-                Reply::Set(words()),
-                twos(),
-                Three::Set {
-                    data: threes().into_iter().collect(),
-                    attributes: None,
-                },
-            ),
-            (
-                Reply::Push(words()),
-                twos(),
-                Three::Push {
-                    data: threes().into(),
-                    attributes: None,
-                },
-            ),
+            (Reply::Array(words()), twos(), Three::Array { data: threes().into(), attributes: None }),
+            (Reply::Set(words()), twos(), Three::Set { data: threes().into_iter().collect(), attributes: None }),
+            (Reply::Push(words()), twos(), Three::Push { data: threes().into(), attributes: None }),
             (
                 Reply::Map(vec![(Reply::bulk("a\r\nb"), Reply::bulk(""))]),
                 twos(),
-                Three::Map {
-                    data: [threes().into()].into_iter().collect(),
-                    attributes: None,
-                },
+                Three::Map { data: [threes().into()].into_iter().collect(), attributes: None },
             ),
             (
                 Reply::Verbatim("a\n".into()),
                 two("a\n"),
-                Three::VerbatimString {
-                    data: "a\n".into(),
-                    format: VerbatimStringFormat::Text,
-                    attributes: None,
-                },
+                Three::VerbatimString { data: "a\n".into(), format: VerbatimStringFormat::Text, attributes: None },
             ),
             (
                 Reply::Endpoint("10.0.100.7:6379".parse().unwrap()),
                 Two::Array(vec![two("10.0.100.7"), two("6379")]),
-                Three::Array {
-                    data: vec![three("10.0.100.7"), three("6379")],
-                    attributes: None,
-                },
+                Three::Array { data: vec![three("10.0.100.7"), three("6379")], attributes: None },
             ),
         ];
         for (reply, in_two, in_three) in cases {
             let (two, three) = both(&reply);
-            assert_eq!(
-                resp2::decode::decode(two.as_bytes()).unwrap(),
-                Some((in_two, two.len()))
-            );
-            assert_eq!(
-                resp3::decode::complete::decode(three.as_bytes()).unwrap(),
-                Some((in_three, three.len()))
-            );
+            assert_eq!(resp2::decode::decode(two.as_bytes()).unwrap(), Some((in_two, two.len())));
+            assert_eq!(resp3::decode::complete::decode(three.as_bytes()).unwrap(), Some((in_three, three.len())));
         }
     }
 

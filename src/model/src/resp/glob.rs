@@ -124,11 +124,7 @@ mod tests {
             ("A", "a", false),
         ];
         for (pattern, text, expected) in table {
-            assert_eq!(
-                glob_matches(pattern.as_bytes(), text.as_bytes()),
-                *expected,
-                "{pattern} on {text}"
-            );
+            assert_eq!(glob_matches(pattern.as_bytes(), text.as_bytes()), *expected, "{pattern} on {text}");
         }
     }
 

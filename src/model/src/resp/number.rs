@@ -25,18 +25,7 @@ mod tests {
         assert_eq!(parse_number(b"0"), Some(0));
         assert_eq!(parse_number(b"-1"), Some(-1));
         assert_eq!(parse_number(b"9223372036854775807"), Some(i64::MAX));
-        for wrong in [
-            "",
-            "-",
-            "+4",
-            "0001",
-            "-0",
-            " 1",
-            "1 ",
-            "1a",
-            "9223372036854775808",
-            "1\n",
-        ] {
+        for wrong in ["", "-", "+4", "0001", "-0", " 1", "1 ", "1a", "9223372036854775808", "1\n"] {
             assert_eq!(parse_number(wrong.as_bytes()), None, "{wrong:?}");
         }
     }

@@ -25,10 +25,7 @@ pub trait BulkValue {
 impl EncodedMap {
     /// An empty record with room for `bytes` bytes.
     pub fn with_capacity(bytes: usize) -> Self {
-        Self {
-            fields: 0,
-            encoded: BytesMut::with_capacity(bytes),
-        }
+        Self { fields: 0, encoded: BytesMut::with_capacity(bytes) }
     }
 
     pub fn put(&mut self, name: &'static str, value: impl BulkValue) {
@@ -134,11 +131,7 @@ mod tests {
             ("none", "0"),
             ("place", "h:1"),
         ];
-        let map = Reply::Map(
-            pairs
-                .map(|(name, value)| (Reply::bulk(name), Reply::bulk(value)))
-                .into(),
-        );
+        let map = Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).into());
         let fields: Vec<_> = record.fields().collect();
         assert_eq!(fields, pairs.map(|(name, value)| (name.as_bytes(), value.as_bytes())));
         for protocol in [Protocol::Resp2, Protocol::Resp3] {

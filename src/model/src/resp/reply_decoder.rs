@@ -21,11 +21,7 @@ pub struct ReplyDecoder {
 
 impl ReplyDecoder {
     pub fn new(limits: ReplyLimits) -> Self {
-        Self {
-            limits,
-            boundary: Boundary::new(limits),
-            failed: None,
-        }
+        Self { limits, boundary: Boundary::new(limits), failed: None }
     }
 
     /// Takes the next reply out of `buffer`; `None` when more bytes are needed. Only this decoder may remove bytes from
@@ -50,9 +46,7 @@ impl ReplyDecoder {
         let bytes = buffer.split_to(length).freeze();
         match decode_bytes(&bytes) {
             Ok(Some((frame, used))) if used == length => Ok(Some(reply(frame))),
-            Ok(_) => Err(ReplyDecodeError::Malformed(
-                "its end is not where its lengths say".to_owned(),
-            )),
+            Ok(_) => Err(ReplyDecodeError::Malformed("its end is not where its lengths say".to_owned())),
             Err(error) => Err(ReplyDecodeError::Malformed(error.to_string())),
         }
     }
@@ -135,10 +129,7 @@ mod tests {
     #[test]
     fn deep_nesting_is_refused_without_a_stack_overflow() {
         assert_eq!(fails(&b"*1\r\n".repeat(100_000)), ReplyDecodeError::TooDeep);
-        assert_eq!(
-            all(ReplyLimits::PEER, &[&b"*1\r\n".repeat(100_000)]).1,
-            Some(ReplyDecodeError::TooDeep)
-        );
+        assert_eq!(all(ReplyLimits::PEER, &[&b"*1\r\n".repeat(100_000)]).1, Some(ReplyDecodeError::TooDeep));
         let (replies, error, _) = all(SMALL, &[&[&b"*1\r\n".repeat(4)[..], b":1\r\n"].concat()]);
         assert_eq!((replies.len(), error), (1, None));
     }
@@ -150,11 +141,7 @@ mod tests {
         assert_eq!(fails(b"$1001\r\n"), ReplyDecodeError::TooBig);
         assert_eq!(fails(b"$9223372036854775807\r\n"), ReplyDecodeError::TooBig);
         assert_eq!(fails(&[b'+'; 100]), ReplyDecodeError::LineTooLong);
-        let large = [
-            &b"*3\r\n"[..],
-            &[&b"$900\r\n"[..], &[b'x'; 900], b"\r\n"].concat().repeat(3),
-        ]
-        .concat();
+        let large = [&b"*3\r\n"[..], &[&b"$900\r\n"[..], &[b'x'; 900], b"\r\n"].concat().repeat(3)].concat();
         assert_eq!(fails(&large), ReplyDecodeError::TooBig);
     }
 

@@ -11,14 +11,8 @@ const BLOCK_BYTES: usize = 960;
 const SHARED_BYTES_MAX: usize = BLOCK_BYTES / 4;
 
 /// Arguments that start nearly every client request. They are static and need no allocation.
-const USUAL: [&[u8]; 6] = [
-    b"SENTINEL",
-    b"sentinel",
-    b"GET-MASTER-ADDR-BY-NAME",
-    b"get-master-addr-by-name",
-    b"PING",
-    b"INFO",
-];
+const USUAL: [&[u8]; 6] =
+    [b"SENTINEL", b"sentinel", b"GET-MASTER-ADDR-BY-NAME", b"get-master-addr-by-name", b"PING", b"INFO"];
 
 /// The allocation strategy for request arguments.
 #[derive(Debug)]

@@ -128,10 +128,7 @@ pub(super) fn md5_words(text: &[u8]) -> [u32; 4] {
 
 /// Up to four bytes as a number.
 fn little_endian(bytes: &[u8]) -> u32 {
-    bytes
-        .iter()
-        .rev()
-        .fold(0, |number, byte| number << 8 | u32::from(*byte))
+    bytes.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte))
 }
 
 fn one_at_a_time(chars: CharSign, key: &[u8]) -> u32 {
@@ -311,11 +308,7 @@ mod tests {
             let differs = |key: &Vec<u8>| hash.by(CharSign::Signed, key) != hash.by(CharSign::Unsigned, key);
             keys.iter().any(differs)
         };
-        let names: Vec<&str> = KeyHash::ALL
-            .iter()
-            .filter(|hash| depends(hash))
-            .map(|hash| hash.name())
-            .collect();
+        let names: Vec<&str> = KeyHash::ALL.iter().filter(|hash| depends(hash)).map(|hash| hash.name()).collect();
         let expected = ["one_at_a_time", "fnv1_64", "fnv1a_64", "fnv1_32", "fnv1a_32", "hsieh"];
         assert_eq!(names, expected);
         assert!(KeyHash::ALL.iter().all(|hash| {

@@ -23,9 +23,7 @@ pub(super) struct Point {
 /// Returns the points of all servers, sorted by value. Ties go to the earlier server, as in the
 /// proxy.
 pub(super) fn points(servers: &[(&str, u32)]) -> Vec<Point> {
-    let total = servers
-        .iter()
-        .fold(0_u32, |sum, (_, weight)| sum.saturating_add(*weight));
+    let total = servers.iter().fold(0_u32, |sum, (_, weight)| sum.saturating_add(*weight));
     let mut points = Vec::new();
     for (server, (name, weight)) in servers.iter().enumerate() {
         for digest in 0..digests(*weight, total, servers.len()) {

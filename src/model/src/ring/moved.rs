@@ -27,9 +27,7 @@ impl KeyFraction {
 
     fn of(part: u64, whole: u64) -> Self {
         let millionths = (u128::from(part) * 1_000_000).div_ceil(u128::from(whole.max(1)));
-        Self {
-            millionths: millionths as u64,
-        }
+        Self { millionths: millionths as u64 }
     }
 
     pub fn is_zero(self) -> bool {
@@ -64,9 +62,7 @@ pub fn moved_fraction(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -
         (one, _) => one.is_some(),
     };
     let count = |count: u64, hashes: &dyn Fn(u32) -> (u32, u32)| {
-        let moved = (0..count as u32)
-            .map(hashes)
-            .filter(|(one, other)| differ(*one, *other));
+        let moved = (0..count as u32).map(hashes).filter(|(one, other)| differ(*one, *other));
         KeyFraction::of(moved.count() as u64, count)
     };
     if before.rules.hash != after.rules.hash {
@@ -152,11 +148,7 @@ mod tests {
     use crate::ring::RingConfig;
 
     fn ring(hash: KeyHash, distribution: Distribution, servers: &[(&str, u32)]) -> Ring {
-        let rules = RingConfig {
-            hash,
-            distribution,
-            hash_tag: None,
-        };
+        let rules = RingConfig { hash, distribution, hash_tag: None };
         Ring::new(&rules, servers.iter().copied())
     }
 
@@ -181,10 +173,7 @@ mod tests {
             let (before, after) = (ring(KeyHash::Murmur, one, &few), ring(KeyHash::Murmur, other, &more));
             let share = moved_fraction(&before, &after, |one, other| one == other).millionths;
             let expected = sampled(&before, &after);
-            assert!(
-                share.abs_diff(expected) < 5_000,
-                "{one:?} {other:?}: {share} {expected}"
-            );
+            assert!(share.abs_diff(expected) < 5_000, "{one:?} {other:?}: {share} {expected}");
             let none = moved_fraction(&before, &before, |one, other| one == other);
             assert!(none.is_zero(), "{one:?}: {none}");
         }

@@ -11,10 +11,7 @@ pub fn inherit<'a>(
     levels: impl Iterator<Item = &'a [Setting]>,
 ) -> GroupConfig {
     // With no quorum to inherit, keep the group's own: the built-in quorum of 1 would let a single vote decide.
-    let mut inherited = GroupConfig {
-        quorum: config.quorum,
-        ..GroupConfig::default()
-    };
+    let mut inherited = GroupConfig { quorum: config.quorum, ..GroupConfig::default() };
     for level in levels {
         put_level(&mut inherited, level);
     }
@@ -63,10 +60,7 @@ mod tests {
     use super::*;
 
     fn rename(command: &str) -> Setting {
-        Setting::RenameCommand {
-            command: command.to_owned(),
-            to: "x".to_owned(),
-        }
+        Setting::RenameCommand { command: command.to_owned(), to: "x".to_owned() }
     }
 
     #[test]
@@ -75,31 +69,17 @@ mod tests {
             names: Some(names.iter().map(|name| (*name).into()).collect()),
             ..GroupOverrides::default()
         };
-        let config = GroupConfig {
-            quorum: 3,
-            down_after_ms: 9_000,
-            ..GroupConfig::default()
-        };
+        let config = GroupConfig { quorum: 3, down_after_ms: 9_000, ..GroupConfig::default() };
         let levels = [
             vec![Setting::DownAfterMs(1_000), Setting::ParallelSyncs(2), rename("config")],
             vec![Setting::DownAfterMs(2_000), rename("debug")],
         ];
         let with = |own: &GroupOverrides| inherit(&config, own, levels.iter().map(Vec::as_slice));
         let inherited = with(&own(&[]));
-        assert_eq!(
-            (inherited.quorum, inherited.down_after_ms, inherited.parallel_syncs),
-            (3, 2_000, 2)
-        );
+        assert_eq!((inherited.quorum, inherited.down_after_ms, inherited.parallel_syncs), (3, 2_000, 2));
         assert_eq!(inherited.renamed.keys().collect::<Vec<_>>(), ["debug"]);
         assert_eq!(with(&own(&["down-after-milliseconds"])).down_after_ms, 9_000);
-        assert!(
-            with(&own(&["rename-command"])).renamed.is_empty(),
-            "its own value is: none"
-        );
-        assert_eq!(
-            with(&GroupOverrides::default()),
-            config,
-            "a group from before inherits nothing"
-        );
+        assert!(with(&own(&["rename-command"])).renamed.is_empty(), "its own value is: none");
+        assert_eq!(with(&GroupOverrides::default()), config, "a group from before inherits nothing");
     }
 }

@@ -11,10 +11,7 @@ pub fn change_of(row: &SettingSpec) -> Setting {
         SettingValueKind::Count { set, .. } => set(7),
         SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set("/bin/sample".to_owned()),
         SettingValueKind::Choice(words) => words.last().expect("a choice").1.clone(),
-        SettingValueKind::Renamed => Setting::RenameCommand {
-            command: "config".to_owned(),
-            to: "hidden".to_owned(),
-        },
+        SettingValueKind::Renamed => Setting::RenameCommand { command: "config".to_owned(), to: "hidden".to_owned() },
         SettingValueKind::Outside => {
             Setting::Outside(OutsideAddresses::parse("redis:6379=db.example:7001").expect("a good value"))
         }

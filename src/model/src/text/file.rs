@@ -105,10 +105,7 @@ pub fn diagnose_line(line: &str) -> Option<String> {
             '\u{2010}'..='\u{2015}' | '\u{2212}' => "a typographic dash instead of a plain one",
             _ => return None,
         };
-        Some(format!(
-            "the line contains {what}, U+{:04X}: retype it",
-            u32::from(letter)
-        ))
+        Some(format!("the line contains {what}, U+{:04X}: retype it", u32::from(letter)))
     });
     let unfilled = || "the line contains an unexpanded placeholder: replace it with the value".to_owned();
     found.or_else(|| has_placeholder(line).then(unfilled))
@@ -156,11 +153,7 @@ mod tests {
 
     #[test]
     fn a_value_in_another_encoding_is_refused_with_its_line() {
-        for content in [
-            &b"a = 1\nb = \"caf\xe9\"\n"[..],
-            b"a = 1\nb = \"# caf\xe9\"\n",
-            b"a = 1\nb = c#caf\xe9\n",
-        ] {
+        for content in [&b"a = 1\nb = \"caf\xe9\"\n"[..], b"a = 1\nb = \"# caf\xe9\"\n", b"a = 1\nb = c#caf\xe9\n"] {
             assert_eq!(read(content), Err(NotUtf8 { line: 2 }), "{content:x?}");
         }
     }
@@ -175,19 +168,10 @@ mod tests {
     #[test]
     fn invisible_characters_and_placeholders_are_named() {
         for (line, part) in [
-            (
-                "node-id =\u{a0}1",
-                "a no-break or wide space, which only looks like a space, U+00A0",
-            ),
+            ("node-id =\u{a0}1", "a no-break or wide space, which only looks like a space, U+00A0"),
             ("port 1\u{200b}", "an invisible character, U+200B"),
-            (
-                "a = \u{201c}b\u{201d}",
-                "a typographic quote instead of a plain one, U+201C",
-            ),
-            (
-                "node\u{2013}id = 1",
-                "a typographic dash instead of a plain one, U+2013",
-            ),
+            ("a = \u{201c}b\u{201d}", "a typographic quote instead of a plain one, U+201C"),
+            ("node\u{2013}id = 1", "a typographic dash instead of a plain one, U+2013"),
             ("\u{1b}[32mport 1", "an invisible character, U+001B"),
             ("```toml", "a Markdown code fence"),
             ("port ${PORT}", "an unexpanded placeholder"),

@@ -34,9 +34,7 @@ fn two((larger, unit): (u64, &str), (smaller, its_unit): (u64, &str)) -> String 
 
 /// Formats a count with its pluralized noun: `1 host`, `20 hosts`, `2 proxies`, `2 keys`.
 pub fn count(number: u64, noun: &str) -> String {
-    let stem = noun
-        .strip_suffix('y')
-        .filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u']));
+    let stem = noun.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u']));
     match (number, stem) {
         (1, _) => format!("1 {noun}"),
         (_, Some(stem)) => format!("{number} {stem}ies"),
@@ -64,19 +62,10 @@ pub fn count_have(number: u64, noun: &str) -> String {
 pub fn format_loss(loss: &WriteLoss) -> String {
     match loss {
         WriteLoss::Counted(LossCount { writes: 0, .. }) => "no write was lost".to_owned(),
-        WriteLoss::Counted(LossCount {
-            writes,
-            keys,
-            bytes,
-            at_least,
-        }) => {
+        WriteLoss::Counted(LossCount { writes, keys, bytes, at_least }) => {
             let least = if *at_least { "at least " } else { "" };
             let (to, verb) = (count(*keys, "key"), if *writes == 1 { "was" } else { "were" });
-            format!(
-                "{least}{} to {to} {verb} lost ({})",
-                count(*writes, "write"),
-                count(*bytes, "byte")
-            )
+            format!("{least}{} to {to} {verb} lost ({})", count(*writes, "write"), count(*bytes, "byte"))
         }
         WriteLoss::Unknown { why, bytes_max } => {
             let most = bytes_max.map_or_else(String::new, |bytes| format!(", at most {}", count(bytes, "byte")));
@@ -134,11 +123,7 @@ fn in_units(bytes: u64, unit: u64) -> String {
 pub fn until(end: Timestamp, now: Timestamp) -> String {
     let ((today, _), (date, time)) = (now.date_and_time(), end.date_and_time());
     let time = time.get(..5).unwrap_or(&time);
-    if date == today {
-        format!("until {time} UTC")
-    } else {
-        format!("until {date} {time} UTC")
-    }
+    if date == today { format!("until {time} UTC") } else { format!("until {date} {time} UTC") }
 }
 
 /// `today 14:02 UTC`, `yesterday 14:02 UTC`, `2026-03-12 14:02 UTC`.
@@ -179,14 +164,8 @@ mod tests {
     fn a_moment_of_the_last_days_has_a_word_for_its_day() {
         let now = Timestamp(1_773_454_447_000);
         assert_eq!(day_and_time(now, now), "today 02:14 UTC");
-        assert_eq!(
-            day_and_time(Timestamp(now.0 - 12 * 3_600_000), now),
-            "yesterday 14:14 UTC"
-        );
-        assert_eq!(
-            day_and_time(Timestamp(now.0 - 48 * 3_600_000), now),
-            "2026-03-12 02:14 UTC"
-        );
+        assert_eq!(day_and_time(Timestamp(now.0 - 12 * 3_600_000), now), "yesterday 14:14 UTC");
+        assert_eq!(day_and_time(Timestamp(now.0 - 48 * 3_600_000), now), "2026-03-12 02:14 UTC");
     }
 
     #[test]

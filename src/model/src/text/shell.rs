@@ -89,21 +89,7 @@ mod tests {
 
     #[test]
     fn characters_that_a_shell_interprets_are_quoted() {
-        for name in [
-            "",
-            "a b",
-            "$a",
-            "a*",
-            "[::1]:6379",
-            "a\"b",
-            "~",
-            "#a",
-            "a;b",
-            "{a}",
-            "a\\",
-            "=a",
-            "a!",
-        ] {
+        for name in ["", "a b", "$a", "a*", "[::1]:6379", "a\"b", "~", "#a", "a;b", "{a}", "a\\", "=a", "a!"] {
             assert_eq!(word(name), format!("'{name}'"));
         }
         assert_eq!(word("it's"), r"'it'\''s'");

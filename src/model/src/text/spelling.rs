@@ -5,13 +5,9 @@ pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let word = word.to_lowercase();
     // Allow one edit, plus one for every four letters.
     let most = 1 + word.chars().count() / 4;
-    let distances = known
-        .into_iter()
-        .map(|known| (strsim::levenshtein(&word, &known.to_lowercase()), known));
+    let distances = known.into_iter().map(|known| (strsim::levenshtein(&word, &known.to_lowercase()), known));
     let nearest = distances.min_by_key(|(distance, _)| *distance);
-    nearest
-        .filter(|(distance, _)| *distance <= most)
-        .map(|(_, known)| known)
+    nearest.filter(|(distance, _)| *distance <= most).map(|(_, known)| known)
 }
 
 #[cfg(test)]

@@ -38,10 +38,7 @@ mod tests {
         let words = |text: &'static str| Vec::from_iter(text.split(' ').map(Bytes::from));
         for (replicated, sent) in [
             ("XADD s MAXLEN = 5 LIMIT 9 1-1 f v", Some("XADD s MAXLEN = 5 1-1 f v")),
-            (
-                "xadd s nomkstream limit 9 minid = 1-0 2-1 f v",
-                Some("xadd s nomkstream minid = 1-0 2-1 f v"),
-            ),
+            ("xadd s nomkstream limit 9 minid = 1-0 2-1 f v", Some("xadd s nomkstream minid = 1-0 2-1 f v")),
             ("XTRIM s MAXLEN = 5 LIMIT 9 ACKED", Some("XTRIM s MAXLEN = 5 ACKED")),
             ("XADD s MAXLEN = 5 1-1 LIMIT 9", None),
             ("XADD s MAXLEN 5 1-1 LIMIT 9", None),

@@ -65,12 +65,7 @@ pub struct KeyTouch {
 
 impl KeyTouch {
     pub fn new(key: &Bytes, part: KeyPart, way: AccessKind) -> Self {
-        Self {
-            key: key.clone(),
-            part,
-            way,
-            score: None,
-        }
+        Self { key: key.clone(), part, way, score: None }
     }
 
     /// Whether the access discards what another write has put there.
@@ -130,11 +125,7 @@ struct VariadicArgs {
 
 impl VariadicArgs {
     fn new(first: usize, step: usize) -> Self {
-        Self {
-            first,
-            step,
-            is_counted: false,
-        }
+        Self { first, step, is_counted: false }
     }
 
     /// Returns the command `args` with `tail` in place of its own.
@@ -273,8 +264,7 @@ impl WriteCommand {
             ArgLayout::Keys(step) => {
                 self.repeated = Some(VariadicArgs::new(1, step));
                 let keys = words[1..].iter().step_by(step);
-                self.touches
-                    .extend(keys.map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Replaces)));
+                self.touches.extend(keys.map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Replaces)));
                 return Some(());
             }
             ArgLayout::Members(MemberType::SortedSet, AccessKind::Replaces, step, _) => {
@@ -282,16 +272,11 @@ impl WriteCommand {
                 let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
                 self.repeated = Some(VariadicArgs::new(first, step));
                 let is_plain = words[2..first].iter().all(|word| word.eq_ignore_ascii_case(b"CH"));
-                let way = if is_plain {
-                    AccessKind::Replaces
-                } else {
-                    AccessKind::Changes
-                };
-                self.touches
-                    .extend(words[first..].chunks_exact(step).map(|pair| KeyTouch {
-                        score: Score::parse(&pair[0]).filter(|_| is_plain),
-                        ..KeyTouch::new(key, KeyPart::Member(MemberType::SortedSet, pair[1].clone()), way)
-                    }));
+                let way = if is_plain { AccessKind::Replaces } else { AccessKind::Changes };
+                self.touches.extend(words[first..].chunks_exact(step).map(|pair| KeyTouch {
+                    score: Score::parse(&pair[0]).filter(|_| is_plain),
+                    ..KeyTouch::new(key, KeyPart::Member(MemberType::SortedSet, pair[1].clone()), way)
+                }));
                 return ((words.len() - first) % step == 0).then_some(());
             }
             ArgLayout::Members(kind, way, step, place) => {
@@ -305,14 +290,9 @@ impl WriteCommand {
                 return Some(());
             }
             ArgLayout::Fields(way, step) => {
-                let first = 4 + words[2..]
-                    .iter()
-                    .position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?;
-                let has = |option: &str| {
-                    words[2..first]
-                        .iter()
-                        .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
-                };
+                let first = 4 + words[2..].iter().position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?;
+                let has =
+                    |option: &str| words[2..first].iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
                 let length = number::<usize>(words.get(first - 1)?)?.checked_mul(step)?;
                 // These conditions apply to all fields together, so the fields cannot be treated separately.
                 if words.len() - first != length || step == 2 && ["FNX", "FXX", "NX", "XX"].into_iter().any(has) {
@@ -321,10 +301,7 @@ impl WriteCommand {
                 }
                 let way = if has("KEEPTTL") { AccessKind::Edits } else { way };
                 self.sets_expiry = self.is("HPEXPIREAT") || has("PXAT");
-                self.repeated = Some(VariadicArgs {
-                    is_counted: true,
-                    ..VariadicArgs::new(first, step)
-                });
+                self.repeated = Some(VariadicArgs { is_counted: true, ..VariadicArgs::new(first, step) });
                 let field = |name: &Bytes| KeyTouch::new(key, KeyPart::Member(MemberType::Hash, name.clone()), way);
                 self.touches.extend(words[first..].iter().step_by(step).map(field));
                 return Some(());
@@ -345,11 +322,7 @@ impl WriteCommand {
             ArgLayout::MemberCounter(kind, place) => {
                 // Only integer increments commute: a floating-point sum depends on the order of its terms.
                 let is_whole = number::<i64>(words.get(5 - place)?).is_some();
-                let way = if is_whole {
-                    AccessKind::Adds
-                } else {
-                    AccessKind::Changes
-                };
+                let way = if is_whole { AccessKind::Adds } else { AccessKind::Changes };
                 (KeyPart::Member(kind, words.get(place)?.clone()), way)
             }
             ArgLayout::Set => {
@@ -365,25 +338,11 @@ impl WriteCommand {
             }
             ArgLayout::Restore => {
                 self.sets_expiry = words.get(2)? != "0";
-                (
-                    KeyPart::Whole,
-                    if has(4, "REPLACE") {
-                        AccessKind::Replaces
-                    } else {
-                        AccessKind::Changes
-                    },
-                )
+                (KeyPart::Whole, if has(4, "REPLACE") { AccessKind::Replaces } else { AccessKind::Changes })
             }
             ArgLayout::Time => {
                 self.sets_expiry = words.len() > 2;
-                (
-                    KeyPart::Time,
-                    if words.len() > 3 {
-                        AccessKind::Edits
-                    } else {
-                        AccessKind::Replaces
-                    },
-                )
+                (KeyPart::Time, if words.len() > 3 { AccessKind::Edits } else { AccessKind::Replaces })
             }
             ArgLayout::Store(from) => return self.read_sources(from..words.len()),
             ArgLayout::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
@@ -401,11 +360,7 @@ impl WriteCommand {
         self.change_whole_keys();
         self.reach = WriteDependency::Linked;
         let sources = self.args.get(places).filter(|_| !self.touches.is_empty())?;
-        self.touches.extend(
-            sources
-                .iter()
-                .map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Reads)),
-        );
+        self.touches.extend(sources.iter().map(|key| KeyTouch::new(key, KeyPart::Whole, AccessKind::Reads)));
         Some(())
     }
 
@@ -452,11 +407,7 @@ impl WriteCommand {
         let sets_time = first.way == AccessKind::Replaces && matches!(first.part, KeyPart::Whole | KeyPart::Time);
         match self.sets_expiry {
             _ if !sets_time => None,
-            true => number(if self.is("SET") {
-                self.args.last()?
-            } else {
-                &self.args[2]
-            }),
+            true => number(if self.is("SET") { self.args.last()? } else { &self.args[2] }),
             false => Some(0),
         }
     }
@@ -506,9 +457,7 @@ impl WriteCommand {
             return vec![self];
         };
         let tails = self.args[repeated.first..].chunks(repeated.step);
-        tails
-            .filter_map(|tail| Self::of(repeated.with_tail(&self.args, tail.iter().cloned())))
-            .collect()
+        tails.filter_map(|tail| Self::of(repeated.with_tail(&self.args, tail.iter().cloned()))).collect()
     }
 
     /// Splits the command into equivalent commands of at most [`ARGS_MAX`] arguments. Returns
@@ -519,11 +468,7 @@ impl WriteCommand {
         }
         let repeated @ VariadicArgs { first, step, .. } = self.repeated?;
         let tails = self.args[first..].chunks((ARGS_MAX - first) / step * step);
-        Some(
-            tails
-                .map(|tail| repeated.with_tail(&self.args, tail.iter().cloned()))
-                .collect(),
-        )
+        Some(tails.map(|tail| repeated.with_tail(&self.args, tail.iter().cloned())).collect())
     }
 }
 
@@ -535,9 +480,7 @@ pub fn is_replicated_hincrbyfloat(words: &[Bytes]) -> bool {
 
 fn is_zadd_option(word: &[u8]) -> bool {
     let options = ["NX", "XX", "GT", "LT", "CH", "INCR"];
-    options
-        .iter()
-        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+    options.iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
 #[cfg(test)]
@@ -583,10 +526,7 @@ mod tests {
             ("HSETEX k KEEPTTL FIELDS 1 a 1.5", "Edits k.a"),
             ("HSETEX k PXAT 5 FIELDS 1 a 1", "Replaces k.a, timed"),
             ("HSETEX k FNX FIELDS 1 a 1", "Changes k, Unknown"),
-            (
-                "HPEXPIREAT k 5 NX FIELDS 2 a FIELDS",
-                "Edits k.a, Edits k.FIELDS, timed",
-            ),
+            ("HPEXPIREAT k 5 NX FIELDS 2 a FIELDS", "Edits k.a, Edits k.FIELDS, timed"),
             ("HGETDEL k FIELDS 1 a", "Removes k.a"),
             ("HDEL k a b", "Removes k.a, Removes k.b"),
             ("ZREMRANGEBYSCORE k -inf (5", "Changes scores of k"),
@@ -644,16 +584,8 @@ mod tests {
         assert_eq!(Vec::from_iter(pieces.iter().map(Vec::len)), [ARGS_MAX, ARGS_MAX, 6]);
         assert!(pieces.iter().all(|piece| piece[..4] == ["HSET", "k", "m", "v"]));
         for first in ["ZADD k GT CH", "XACK k group"] {
-            let pieces = write(&format!("{first}{}", " 1 m".repeat(ARGS_MAX)))
-                .unwrap()
-                .split_by_arg_limit()
-                .unwrap();
-            assert!(
-                pieces.len() == 3
-                    && pieces
-                        .iter()
-                        .all(|piece| piece.join(&b' ').starts_with(first.as_bytes()))
-            );
+            let pieces = write(&format!("{first}{}", " 1 m".repeat(ARGS_MAX))).unwrap().split_by_arg_limit().unwrap();
+            assert!(pieces.len() == 3 && pieces.iter().all(|piece| piece.join(&b' ').starts_with(first.as_bytes())));
         }
         assert_eq!(write(&format!("XADD k 1-1{pairs}")).unwrap().split_by_arg_limit(), None);
     }

@@ -36,8 +36,7 @@ impl AccessChecks {
     /// changed.
     pub(super) fn put(&mut self, group: GroupId, login: InstanceConnectInfo, reception: InstanceAccess) -> bool {
         let address = login.address;
-        self.hiding_users
-            .extend(reception.denies_user_list.then_some((group, address)));
+        self.hiding_users.extend(reception.denies_user_list.then_some((group, address)));
         if reception.setup.users.is_some() {
             self.hiding_users.remove(&(group, address));
         }
@@ -90,9 +89,7 @@ impl AccessChecks {
         let members = self.refused.get(&group.id).into_iter().flatten();
         let current =
             members.filter(|(address, (login, _))| *login == InstanceConnectInfo::new(**address, &group.config));
-        current
-            .map(|(address, (_, refused))| (*address, refused.clone()))
-            .collect()
+        current.map(|(address, (_, refused))| (*address, refused.clone())).collect()
     }
 
     /// Whether an instance denies what `confirming-replicas` needs.

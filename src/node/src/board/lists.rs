@@ -66,11 +66,7 @@ impl CachedLists {
         };
         let Some((_, kept)) = shelf.first() else { return true };
         let is_current = (kept.revision, kept.verdicts) == (state.revision(), self.verdicts.load(Ordering::Acquire));
-        let due_ms = if is_current {
-            age_ms_max - PRERENDER_LEAD_MS
-        } else {
-            age_ms_max / 2
-        };
+        let due_ms = if is_current { age_ms_max - PRERENDER_LEAD_MS } else { age_ms_max / 2 };
         now.since(kept.made_at) >= due_ms
     }
 
@@ -137,12 +133,7 @@ impl<K: PartialEq, T: Clone> ListCache<K, T> {
         }
         let list = make();
         shelf.retain(|(of, _)| *of != kind);
-        let kept = CachedList {
-            revision,
-            verdicts,
-            made_at: view.now,
-            list: list.clone(),
-        };
+        let kept = CachedList { revision, verdicts, made_at: view.now, list: list.clone() };
         shelf.push((kind, kept));
         list
     }
@@ -263,15 +254,8 @@ mod tests {
         lists.invalidate();
         assert_eq!([4_999, 5_000].map(is_due), [false, true], "a verdict changed");
         assert_eq!(read(5_999), "5999");
-        assert_eq!(
-            [155_999, 156_000].map(is_due),
-            [true, false],
-            "they are not read any more"
-        );
-        assert!(
-            !lists.metrics_are_due(&State::default(), Instant(9_000)),
-            "a small fleet"
-        );
+        assert_eq!([155_999, 156_000].map(is_due), [true, false], "they are not read any more");
+        assert!(!lists.metrics_are_due(&State::default(), Instant(9_000)), "a small fleet");
     }
 
     /// How often a list of `protocol` was made, one look after the other.
@@ -296,10 +280,7 @@ mod tests {
 
     #[test]
     fn a_list_is_made_again_when_anything_but_ages_changed_and_after_a_moment() {
-        let looks = Looks {
-            lists: CachedLists::default(),
-            made: Cell::new(0),
-        };
+        let looks = Looks { lists: CachedLists::default(), made: Cell::new(0) };
         let mut state = State::default();
         assert_eq!(looks.look(&state, 1_000, Protocol::Resp2), 1);
         assert_eq!(looks.look(&state, 1_099, Protocol::Resp2), 1, "a moment later");
@@ -312,10 +293,6 @@ mod tests {
         apply(&mut state, &entry);
         assert!(state.revision() > 0);
         assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 5, "the state changed");
-        assert_eq!(
-            looks.look(&state, 1_050, Protocol::Resp2),
-            6,
-            "it is of later than the look"
-        );
+        assert_eq!(looks.look(&state, 1_050, Protocol::Resp2), 6, "it is of later than the look");
     }
 }

@@ -48,9 +48,5 @@ fn describe(switch: &SwitchRecord) -> Option<String> {
         Some(lost) => format_loss_with_verdict(&lost.loss, lost.confirmed),
         None => "no write is known to be lost so far".to_owned(),
     });
-    Some(format!(
-        "{} (cfgserver lost {})",
-        parts.join("; "),
-        shell::operand(&switch.group)
-    ))
+    Some(format!("{} (cfgserver lost {})", parts.join("; "), shell::operand(&switch.group)))
 }

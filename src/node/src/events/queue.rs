@@ -88,18 +88,10 @@ impl Batch {
 
 impl Publication {
     pub(super) fn new(events: Vec<Arc<RenderedEvent>>) -> Self {
-        let switches: Vec<_> = events
-            .iter()
-            .filter(|event| event.announces_primary())
-            .cloned()
-            .collect();
+        let switches: Vec<_> = events.iter().filter(|event| event.announces_primary()).cloned().collect();
         let only_switches = switches.len() == events.len();
         let everything = Batch::new(events);
-        let switches = if only_switches {
-            everything.clone()
-        } else {
-            Batch::new(switches)
-        };
+        let switches = if only_switches { everything.clone() } else { Batch::new(switches) };
         Self { everything, switches }
     }
 
@@ -115,10 +107,7 @@ impl EventQueueState {
 
     /// Drops everything. Later events are refused.
     fn close(&mut self) {
-        *self = Self {
-            overflowed: true,
-            ..Self::default()
-        };
+        *self = Self { overflowed: true, ..Self::default() };
     }
 }
 

@@ -10,20 +10,13 @@ use cfgserver_state::StateHeader;
 use super::*;
 
 fn state(revision: Revision) -> Arc<State> {
-    let header = StateHeader {
-        revision,
-        ..StateHeader::default()
-    };
+    let header = StateHeader { revision, ..StateHeader::default() };
     let value = rmp_serde::to_vec_named(&header).unwrap();
     Arc::new(State::from_records([(b"h".to_vec(), value)]).unwrap())
 }
 
 fn event(revision: Option<Revision>, epoch: u64) -> Event {
-    Event {
-        revision,
-        group: None,
-        kind: EventKind::NewEpoch(epoch),
-    }
+    Event { revision, group: None, kind: EventKind::NewEpoch(epoch) }
 }
 
 fn hub() -> (Arc<Board>, EventHub) {
@@ -55,11 +48,7 @@ fn switch(revision: Revision) -> Event {
     Event {
         revision: Some(revision),
         group: None,
-        kind: EventKind::Switch {
-            group: GroupName::new("g").unwrap(),
-            from: at("1"),
-            to: at("2"),
-        },
+        kind: EventKind::Switch { group: GroupName::new("g").unwrap(), from: at("1"), to: at("2") },
     }
 }
 
@@ -100,11 +89,7 @@ fn a_subscription_to_switches_is_woken_only_by_a_switch() {
     let poll = || subscription.poll_ready(&Context::from_waker(&waker));
     assert!(poll().is_pending());
     hub.publish(state(1), vec![event(Some(1), 1)]);
-    assert_eq!(
-        wakes.0.load(Ordering::Relaxed),
-        0,
-        "woken by an event that it does not want"
-    );
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0, "woken by an event that it does not want");
     hub.publish(state(2), vec![switch(2)]);
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert!(poll().is_ready());
@@ -125,10 +110,7 @@ async fn subscribers_are_woken_by_the_task_of_their_runtime() {
             hub.publish(state(revision), vec![event(Some(revision), revision)]);
         });
         let (one, other) = received.unwrap();
-        assert_eq!(
-            (one.unwrap().revision, other.unwrap().revision),
-            (Some(revision), Some(revision))
-        );
+        assert_eq!((one.unwrap().revision, other.unwrap().revision), (Some(revision), Some(revision)));
     }
 }
 
@@ -170,11 +152,7 @@ fn the_longest_queues_are_closed_when_all_together_are_full() {
         hub.publish_local(event(None, number));
         assert_eq!(payloads(&mut fast, 0), [number.to_string()]);
     }
-    assert_eq!(
-        hub.overflows(),
-        1,
-        "5 times 20 events and the newest of the fast one are too many"
-    );
+    assert_eq!(hub.overflows(), 1, "5 times 20 events and the newest of the fast one are too many");
     (0..100).for_each(|number| hub.publish_local(event(None, number)));
     assert_eq!(payloads(&mut fast, 0).len(), 100, "the stalled ones had more");
     let kept = stalled.iter_mut().filter(|one| !one.overflowed()).count();
@@ -212,12 +190,7 @@ async fn waiting_ends_with_an_event_or_with_the_subscription() {
     let none = tokio::time::timeout(Duration::from_millis(20), subscription.next()).await;
     assert!(none.is_err(), "no event was published");
     (0..5).for_each(|number| hub.publish_local(event(None, number)));
-    assert!(
-        tokio::time::timeout(limit, subscription.next())
-            .await
-            .unwrap()
-            .is_none()
-    );
+    assert!(tokio::time::timeout(limit, subscription.next()).await.unwrap().is_none());
 }
 
 /// Connections rely on this: when a revision is on the board, its events are in every queue.

@@ -18,11 +18,7 @@ pub(super) struct ThreadWaker {
 
 impl ThreadWaker {
     pub(super) fn here() -> Self {
-        Self {
-            runtime: Handle::current().id(),
-            pending: AtomicBool::new(false),
-            notify: Notify::new(),
-        }
+        Self { runtime: Handle::current().id(), pending: AtomicBool::new(false), notify: Notify::new() }
     }
 
     pub(super) fn is_here(&self) -> bool {

@@ -64,22 +64,12 @@ impl Leader {
                     }
                 }
                 LeaderAction::Close(id) => _ = self.idle.remove(&id),
-                LeaderAction::Look {
-                    group,
-                    host,
-                    port,
-                    known,
-                } => {
+                LeaderAction::Look { group, host, port, known } => {
                     let shared = self.shared.clone();
                     self.lookups.push(Box::pin(async move {
                         let found = conversations::locate_host(shared.as_ref(), &group, (&host, port), known).await;
                         let group = group.id;
-                        FinishedHostLookup {
-                            group,
-                            host,
-                            port,
-                            found,
-                        }
+                        FinishedHostLookup { group, host, port, found }
                     }));
                 }
                 LeaderAction::Visit(visit) => self.visit(visit),
@@ -95,11 +85,7 @@ impl Leader {
     /// Handles a finished job or connection attempt.
     pub(super) fn job_done(&mut self, done: JobDone) {
         let owner = done.owner();
-        let JobDone {
-            id,
-            connection,
-            event: news,
-        } = done;
+        let JobDone { id, connection, event: news } = done;
         self.idle.extend(connection.map(|connection| (id, connection)));
         self.engine.on_job_done(id, news, owner, self.shared.now());
     }
@@ -133,17 +119,9 @@ impl Leader {
     /// Handles a host name lookup. Logs once when the name stops resolving, and once when it
     /// recovers.
     pub(super) fn host_lookup_done(&mut self, looked: FinishedHostLookup) {
-        let FinishedHostLookup {
-            group,
-            host,
-            port,
-            found,
-        } = looked;
+        let FinishedHostLookup { group, host, port, found } = looked;
         let error = found.as_ref().err().cloned();
-        if self
-            .engine
-            .on_host_resolved(group, &host, port, found.ok(), self.shared.now())
-        {
+        if self.engine.on_host_resolved(group, &host, port, found.ok(), self.shared.now()) {
             match error {
                 Some(error) => tracing::warn!(
                     target: "cfgserver::control", %group, %host, %error,
@@ -207,15 +185,11 @@ impl Leader {
             self.stop_after(command, &result);
         }
         let applied = self.shared.board.state().revision();
-        self.engine
-            .on_proposal_result(group, result, applied, self.shared.now());
+        self.engine.on_proposal_result(group, result, applied, self.shared.now());
     }
 
     fn stop_after(&self, command: &Command, result: &Result<WriteReply, WriteError>) {
-        if let Ok(WriteReply::Outcome {
-            outcome: CommandOutcome::Done { .. } | CommandOutcome::Count(_),
-            ..
-        }) = result
+        if let Ok(WriteReply::Outcome { outcome: CommandOutcome::Done { .. } | CommandOutcome::Count(_), .. }) = result
             && let Some((_, after)) = points(command)
         {
             self.shared.stop_at(after);

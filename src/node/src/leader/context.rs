@@ -38,11 +38,7 @@ impl LeaderContext for LeaderState {
     }
 
     fn is_node_down(&self, node: NodeId) -> bool {
-        self.board
-            .status()
-            .peers
-            .iter()
-            .any(|peer| peer.id == node && peer.down)
+        self.board.status().peers.iter().any(|peer| peer.id == node && peer.down)
     }
 
     fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {

@@ -30,21 +30,10 @@ pub(super) async fn read(
     folder: Option<&LostWritesFolder>,
     node: NodeId,
 ) -> (Result<LossCount, String>, Option<NodeLostWritesFile>) {
-    let LostWritesQuery {
-        group,
-        login,
-        fork,
-        now,
-        ..
-    } = leaver;
+    let LostWritesQuery { group, login, fork, now, .. } = leaver;
     let saving = folder.map(|folder| folder.save(&group, login.address, &fork));
     let parts = saving.as_ref().map(|saving| saving.chunks.clone());
-    let leaver = cfgserver_redis::DivergedWritesSource {
-        target,
-        fork,
-        primary,
-        now,
-    };
+    let leaver = cfgserver_redis::DivergedWritesSource { target, fork, primary, now };
     let time_is_up = tokio::time::sleep(READ_TIMEOUT + SAVE_GRACE);
     let count = match tokio::time::timeout(READ_TIMEOUT, read_diverged_writes(&leaver, parts)).await {
         Ok(Ok(count)) => count,
@@ -63,10 +52,7 @@ pub(super) async fn read(
         tracing::warn!(target: "cfgserver::control", group = %group.name, address = %login.address, %error, "cannot save lost writes");
         None
     });
-    let saved = saved.map(|file| NodeLostWritesFile {
-        node,
-        file: file.into(),
-    });
+    let saved = saved.map(|file| NodeLostWritesFile { node, file: file.into() });
     (Ok(count), saved)
 }
 

@@ -150,11 +150,7 @@ impl Leader {
             }
             return;
         };
-        let tally = self
-            .shared
-            .votes()
-            .of(self.term)
-            .tally(&group.vote_key(), state.electorate(), now);
+        let tally = self.shared.votes().of(self.term).tally(&group.vote_key(), state.electorate(), now);
         let input = PlannerInput {
             group: &group,
             sightings: &board.sightings(id),
@@ -185,19 +181,13 @@ impl Leader {
     }
 
     fn asked(&mut self, request: OperatorRequest) {
-        let OperatorRequest {
-            name,
-            kind: wanted,
-            reply,
-        } = request;
+        let OperatorRequest { name, kind: wanted, reply } = request;
         let state = self.shared.board.state();
         let group = state.group_named(name.as_str());
         match wanted {
             OperatorRequestKind::Failover(_) if state.is_observe_only() => {
-                let why = format!(
-                    "This cluster {}. Activate it with: cfgserver maintenance resume",
-                    state.header().standing
-                );
+                let why =
+                    format!("This cluster {}. Activate it with: cfgserver maintenance resume", state.header().standing);
                 self.refuse(reply, WriteError::Refused(why));
             }
             OperatorRequestKind::Failover(options) => self.engine.failover(group.map(|group| group.id), options, reply),

@@ -86,11 +86,7 @@ fn ask(
 ) -> WriteFuture {
     let (sender, replied) = oneshot::channel();
     let reply = OperatorResponder { sender, by };
-    let sent = asks.try_send(OperatorRequest {
-        name,
-        kind: wanted,
-        reply,
-    });
+    let sent = asks.try_send(OperatorRequest { name, kind: wanted, reply });
     Box::pin(async move {
         if sent.is_err() {
             return Err(WriteError::Refused("too many failovers are being asked for".to_owned()));

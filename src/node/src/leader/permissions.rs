@@ -40,11 +40,7 @@ const SCAN_EVERY_MS: DurationMs = 100;
 const SLEEP_MS_MAX: DurationMs = 10_000;
 
 /// A finished access check: the instance, the credentials used, and the result.
-type AccessCheckOutcome = (
-    InstanceKey,
-    InstanceConnectInfo,
-    Result<Option<InstanceAccess>, OrderError>,
-);
+type AccessCheckOutcome = (InstanceKey, InstanceConnectInfo, Result<Option<InstanceAccess>, OrderError>);
 
 /// Schedule of the next access check for each instance.
 #[derive(Default)]
@@ -81,15 +77,8 @@ impl AccessCheckSchedule {
         for (place, group) in wanted {
             // Check again after a restart too: the new process may lack users that were never persisted.
             let checked = |group: &Group| {
-                let process = group
-                    .members
-                    .get(&place.1)
-                    .map(|member| (member.run_id.clone(), member.joining));
-                (
-                    process,
-                    InstanceConnectInfo::new(place.1, &group.config),
-                    group.manages_minimum(),
-                )
+                let process = group.members.get(&place.1).map(|member| (member.run_id.clone(), member.joining));
+                (process, InstanceConnectInfo::new(place.1, &group.config), group.manages_minimum())
             };
             match self.targets.get_mut(&place) {
                 Some((known, _)) if checked(known) == checked(group) => *known = group.clone(),
@@ -160,11 +149,7 @@ pub(super) async fn run(shared: Arc<LeaderState>) {
             let asking = shared.links.reception(target.clone(), with_logins, CHECK_TIMEOUT);
             asked.push(Box::pin(async move { (place, target, asking.await) }));
         }
-        let due = rounds
-            .queue
-            .first()
-            .map(|(due, _)| *due)
-            .filter(|_| asked.len() < CONCURRENT_CHECKS_MAX);
+        let due = rounds.queue.first().map(|(due, _)| *due).filter(|_| asked.len() < CONCURRENT_CHECKS_MAX);
         let wake_at = due.into_iter().chain(scan.then_some(scan_at)).min();
         let latest = now.plus(SLEEP_MS_MAX);
         tokio::select! {

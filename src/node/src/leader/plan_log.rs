@@ -36,11 +36,7 @@ pub(super) fn proposal(group: &Group, command: &Command, now: ClockReading) {
             } else if required > known.required {
                 info!(target: "cfgserver::control", group = %group.name, required, asked, "protection of confirmed writes raised");
             }
-            for address in known
-                .confirmers
-                .keys()
-                .filter(|address| !record.confirmers.contains_key(address))
-            {
+            for address in known.confirmers.keys().filter(|address| !record.confirmers.contains_key(address)) {
                 info!(target: "cfgserver::control", group = %group.name, %address, "replica no longer awaited by failovers");
             }
         }
@@ -116,11 +112,7 @@ fn step_name(command: &Command) -> &'static str {
 pub(super) fn maintenance_step(state: &State, command: &Command) {
     debug!(target: "cfgserver::control", ?command, "maintenance step");
     let Command::Planned { change } = command else { return };
-    let name = |id: &GroupId| {
-        state
-            .group(*id)
-            .map_or_else(|| id.to_string(), |group| group.name.to_string())
-    };
+    let name = |id: &GroupId| state.group(*id).map_or_else(|| id.to_string(), |group| group.name.to_string());
     match change {
         PlannedWorkChange::HostReady { host, .. } => {
             info!(target: "cfgserver::control", %host, "drained host can be rebooted")

@@ -17,11 +17,7 @@ pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<Writ
     let mut registry = lock(&shared.board.registry);
     let registry = registry.for_term(leading.term, now);
     Ok(match request {
-        ProxyRequest::Seen {
-            node,
-            proxies,
-            is_first,
-        } => {
+        ProxyRequest::Seen { node, proxies, is_first } => {
             if is_first {
                 registry.note_restart(node, now);
             }
@@ -32,9 +28,7 @@ pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<Writ
         ProxyRequest::Subscribers => WriteReply::document(&registry.subscribers(now))?,
         ProxyRequest::Forget { address } => {
             if !registry.forget(&address, now) {
-                return Err(WriteError::Refused(
-                    "No such proxy. To list them: cfgserver status proxies".to_owned(),
-                ));
+                return Err(WriteError::Refused("No such proxy. To list them: cfgserver status proxies".to_owned()));
             }
             info!(target: "cfgserver::control", address, "proxy forgotten");
             WriteReply::Accepted

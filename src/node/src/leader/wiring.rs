@@ -83,13 +83,7 @@ impl RedisLinks {
     /// Creates a connector that names connections after this node and uses its certificates. If an
     /// instance accepts no more clients, the probe's connection is borrowed from `lender`.
     pub fn new(node: MyId, lender: Arc<ConnectionLender>, tls: Tls) -> Self {
-        Self {
-            node,
-            lender,
-            tls,
-            board: None,
-            readers: Arc::new(Semaphore::new(diverged_writes::READERS)),
-        }
+        Self { node, lender, tls, board: None, readers: Arc::new(Semaphore::new(diverged_writes::READERS)) }
     }
 
     /// Attaches the board, so that connection names also identify this node's cluster.
@@ -107,12 +101,8 @@ impl RedisLinks {
     /// Returns the connection target with this node's certificates, and the client name for the
     /// leader's connection to it.
     fn named(&self, to: InstanceConnectInfo, term: Term) -> (InstanceTarget, LeaderConnectionName) {
-        let name = LeaderConnectionName {
-            node: self.node.clone(),
-            term,
-            instance: to.address,
-            cluster: self.cluster(),
-        };
+        let name =
+            LeaderConnectionName { node: self.node.clone(), term, instance: to.address, cluster: self.cluster() };
         (self.target(to), name)
     }
 
@@ -204,10 +194,8 @@ impl OrderLinks for RedisLinks {
         leaver: LostWritesQuery,
     ) -> BoxFuture<'static, (Result<LossCount, String>, Option<NodeLostWritesFile>)> {
         let (target, primary) = (self.target(leaver.login.clone()), self.target(leaver.primary.clone()));
-        let (readers, folder) = (
-            self.readers.clone(),
-            self.board.as_ref().and_then(|board| board.lost_writes().cloned()),
-        );
+        let (readers, folder) =
+            (self.readers.clone(), self.board.as_ref().and_then(|board| board.lost_writes().cloned()));
         let node = self.board.as_ref().map_or(0, |board| board.status().id);
         Box::pin(async move {
             // If no reader slot becomes free in time, read without one.

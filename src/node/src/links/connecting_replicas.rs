@@ -22,13 +22,7 @@ const POLLS_MAX: usize = 20;
 /// dropped its replicas when it became a replica itself: they reconnect immediately, and then every
 /// second.
 pub(super) fn may_hit_replicas(order: &Order, info: &InstanceInfo) -> bool {
-    let disconnects = matches!(
-        order,
-        Order::ReplicaOf {
-            disconnect_clients: true,
-            ..
-        }
-    );
+    let disconnects = matches!(order, Order::ReplicaOf { disconnect_clients: true, .. });
     disconnects && info.role == Role::Replica && info.release.disconnects_replicas_on_demotion()
 }
 
@@ -78,11 +72,7 @@ mod tests {
             (0, "S", "psync", false),
             (0, "M", "NULL", false),
         ] {
-            assert_eq!(
-                is_connecting(line(age, flags, cmd).as_bytes()),
-                expected,
-                "{age} {flags} {cmd}"
-            );
+            assert_eq!(is_connecting(line(age, flags, cmd).as_bytes()), expected, "{age} {flags} {cmd}");
         }
         assert!(!is_connecting(b"\xff"));
     }

@@ -42,9 +42,7 @@ pub(super) async fn handshake(
     let info = replies.pop_back();
     let list = replies.get(usize::from(is_named_in_list));
     check_generation(list, leader)?;
-    let stale = list.map_or_else(Vec::new, |list| {
-        stale_leader_connections(list, leader, is_named_in_list)
-    });
+    let stale = list.map_or_else(Vec::new, |list| stale_leader_connections(list, leader, is_named_in_list));
     if stale.is_empty() {
         return info_from(info);
     }

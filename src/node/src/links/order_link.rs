@@ -54,12 +54,7 @@ impl<T: Transport> OrderLink<T> {
         name: LeaderConnectionName,
         limit: Duration,
     ) -> Result<Self, OrderError> {
-        with_timeout(
-            transport,
-            limit,
-            Self::introduce(link, Origin::Borrowed, transport, &name),
-        )
-        .await
+        with_timeout(transport, limit, Self::introduce(link, Origin::Borrowed, transport, &name)).await
     }
 
     async fn establish(transport: &T, name: &LeaderConnectionName) -> Result<Self, OrderError> {
@@ -165,10 +160,7 @@ impl<T: Transport> OrderLink<T> {
                 }
                 OrderPipelineOutcome::Refused(text) => return Err(OrderError::Refused(text)),
                 OrderPipelineOutcome::Unsaved(text) => return Err(OrderError::Unsaved(text)),
-                OrderPipelineOutcome::Retry {
-                    pipeline: next,
-                    rejected: refused,
-                } => {
+                OrderPipelineOutcome::Retry { pipeline: next, rejected: refused } => {
                     warn!(
                         target: "cfgserver::order", address = %self.name.instance, %order, refused,
                         "transaction refused, resending without the refused commands"

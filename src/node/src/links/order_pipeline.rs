@@ -45,29 +45,16 @@ impl OrderPipeline {
         }
         parts.insert(0, request(["MULTI"]));
         parts.extend([request(["EXEC"]), request(["INFO"])]);
-        Self {
-            requests: parts,
-            decisive: Some(decisive + 1),
-            is_transaction: true,
-            reports_unsaved: false,
-        }
+        Self { requests: parts, decisive: Some(decisive + 1), is_transaction: true, reports_unsaved: false }
     }
 
     pub(super) fn one_by_one(mut parts: Vec<Vec<Bytes>>, decisive: Option<usize>) -> Self {
         parts.push(request(["INFO"]));
-        Self {
-            requests: parts,
-            decisive,
-            is_transaction: false,
-            reports_unsaved: false,
-        }
+        Self { requests: parts, decisive, is_transaction: false, reports_unsaved: false }
     }
 
     pub(super) fn reporting_unsaved(self) -> Self {
-        Self {
-            reports_unsaved: true,
-            ..self
-        }
+        Self { reports_unsaved: true, ..self }
     }
 
     /// The outcome, from the replies without that of INFO.
@@ -148,10 +135,7 @@ impl OrderPipeline {
         };
         let refused = refused.join("; ");
         OrderPipelineOutcome::Retry {
-            pipeline: Self {
-                reports_unsaved: self.reports_unsaved,
-                ..requests
-            },
+            pipeline: Self { reports_unsaved: self.reports_unsaved, ..requests },
             rejected: refused,
         }
     }

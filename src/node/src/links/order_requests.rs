@@ -42,11 +42,7 @@ impl OrderRequests for Order {
         }
         if *self == Self::TakeBack {
             // FAILOVER ABORT fails without effect if the instance has no FAILOVER or none is in progress.
-            parts.extend([
-                request(["FAILOVER", "ABORT"]),
-                command(self),
-                request(["CLIENT", "UNPAUSE"]),
-            ]);
+            parts.extend([request(["FAILOVER", "ABORT"]), command(self), request(["CLIENT", "UNPAUSE"])]);
             return OrderPipeline::one_by_one(parts, None);
         }
         if let Self::Require { replicas } = self {
@@ -77,11 +73,8 @@ impl OrderRequests for Order {
 
 /// `CONFIG REWRITE` saves the present role, so the instance is a replica of nobody for that one command.
 fn save_fence(disconnect: Vec<Bytes>, role: &ResumedRole) -> OrderPipeline {
-    let save = if defects::is_on(Mutation::StartFenceNotSaved) {
-        request(["PING"])
-    } else {
-        request(["CONFIG", "REWRITE"])
-    };
+    let save =
+        if defects::is_on(Mutation::StartFenceNotSaved) { request(["PING"]) } else { request(["CONFIG", "REWRITE"]) };
     let mut parts = vec![disconnect, save];
     match role {
         ResumedRole::Primary => parts.push(command(&Order::Promote)),
@@ -105,14 +98,9 @@ fn command(order: &Order) -> Vec<Bytes> {
         Order::Hold | Order::Disconnect | Order::StepDown { .. } | Order::SaveFence(_) => {
             request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"])
         }
-        Order::Yield { to, host, ms } => request([
-            "FAILOVER",
-            "TO",
-            &told_as(*to, host.as_ref()),
-            &to.port.to_string(),
-            "TIMEOUT",
-            &ms.to_string(),
-        ]),
+        Order::Yield { to, host, ms } => {
+            request(["FAILOVER", "TO", &told_as(*to, host.as_ref()), &to.port.to_string(), "TIMEOUT", &ms.to_string()])
+        }
         Order::TakeBack => request(["SLAVEOF", "NO", "ONE"]),
         Order::Require { replicas } => config_set(WriteMinimum::settings(*replicas)[0]),
         Order::CloseClients => kill_clients("normal"),
@@ -157,20 +145,13 @@ mod tests {
     /// The next requests after these replies, and the parts that were refused.
     fn retry(requests: &OrderPipeline, answers: &[RedisReply]) -> (OrderPipeline, String) {
         match requests.outcome(answers) {
-            OrderPipelineOutcome::Retry {
-                pipeline: requests,
-                rejected: refused,
-            } => (requests, refused),
+            OrderPipelineOutcome::Retry { pipeline: requests, rejected: refused } => (requests, refused),
             other => panic!("{other:?}"),
         }
     }
 
     fn follow(disconnect_clients: bool) -> Order {
-        Order::ReplicaOf {
-            host: None,
-            primary: "[fd00::1]:6380".parse().unwrap(),
-            disconnect_clients,
-        }
+        Order::ReplicaOf { host: None, primary: "[fd00::1]:6380".parse().unwrap(), disconnect_clients }
     }
 
     fn error(text: &'static str) -> RedisReply {
@@ -197,10 +178,7 @@ mod tests {
         assert_eq!(sent(&follow(false)), expected);
         assert_eq!(sent(&follow(true)).len(), 7);
         assert_eq!(sent(&Order::Unpause), ["CLIENT UNPAUSE", "INFO"]);
-        assert_eq!(
-            sent(&Order::CloseClients),
-            ["CLIENT KILL TYPE normal", "CLIENT KILL TYPE pubsub", "INFO"]
-        );
+        assert_eq!(sent(&Order::CloseClients), ["CLIENT KILL TYPE normal", "CLIENT KILL TYPE pubsub", "INFO"]);
         assert_eq!(sent(&Order::Pause { ms: 70 }), ["CLIENT PAUSE 70 WRITE", "INFO"]);
     }
 
@@ -208,21 +186,12 @@ mod tests {
     fn an_instance_stops_to_serve_reads_in_the_transaction_that_detaches_it() {
         let detach = |host| Order::ReplicaOf {
             host: None,
-            primary: Address {
-                ip: IpAddr::V4(host),
-                port: 0,
-            },
+            primary: Address { ip: IpAddr::V4(host), port: 0 },
             disconnect_clients: false,
         };
         let served = detach(InstanceInfo::DETACHED_SERVED);
-        let expected = [
-            "MULTI",
-            "CONFIG SET slave-serve-stale-data no",
-            "SLAVEOF 127.0.0.1 0",
-            "CONFIG REWRITE",
-            "EXEC",
-            "INFO",
-        ];
+        let expected =
+            ["MULTI", "CONFIG SET slave-serve-stale-data no", "SLAVEOF 127.0.0.1 0", "CONFIG REWRITE", "EXEC", "INFO"];
         assert_eq!(sent(&served), expected);
         let refused = [RedisReply::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
         let (without, _) = retry(&served.form(None, ConfigFile::Rewrite), &refused);
@@ -239,63 +208,29 @@ mod tests {
         let exec = |first: RedisReply| RedisReply::Array(vec![first, error("ERR no config file")]);
         let exec_outcome = |exec: RedisReply| outcome(&follow(false), &[RedisReply::OK, queued(), queued(), exec]);
         assert_eq!(exec_outcome(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
-        assert_eq!(
-            exec_outcome(exec(error("ERR no"))),
-            OrderPipelineOutcome::Refused("ERR no".to_owned())
-        );
-        assert!(matches!(
-            exec_outcome(RedisReply::Array(Vec::new())),
-            OrderPipelineOutcome::Refused(_)
-        ));
-        assert!(matches!(
-            outcome(&follow(false), &[RedisReply::OK]),
-            OrderPipelineOutcome::Refused(_)
-        ));
+        assert_eq!(exec_outcome(exec(error("ERR no"))), OrderPipelineOutcome::Refused("ERR no".to_owned()));
+        assert!(matches!(exec_outcome(RedisReply::Array(Vec::new())), OrderPipelineOutcome::Refused(_)));
+        assert!(matches!(outcome(&follow(false), &[RedisReply::OK]), OrderPipelineOutcome::Refused(_)));
         assert_eq!(outcome(&Order::Unpause, &[RedisReply::OK]), OrderPipelineOutcome::Done);
-        assert_eq!(
-            outcome(&Order::Unpause, &[error("ERR no")]),
-            OrderPipelineOutcome::Refused("ERR no".to_owned())
-        );
+        assert_eq!(outcome(&Order::Unpause, &[error("ERR no")]), OrderPipelineOutcome::Refused("ERR no".to_owned()));
     }
 
     #[test]
     fn a_refused_part_is_left_out_and_the_others_are_sent_again() {
-        let no_config = [
-            RedisReply::OK,
-            queued(),
-            error("ERR unknown command 'CONFIG'"),
-            queued(),
-            queued(),
-            error("EXECABORT"),
-        ];
+        let no_config =
+            [RedisReply::OK, queued(), error("ERR unknown command 'CONFIG'"), queued(), queued(), error("EXECABORT")];
         let (requests, without) = retry(&Order::Promote.form(None, ConfigFile::Rewrite), &no_config);
-        let expected = [
-            "MULTI",
-            "SLAVEOF NO ONE",
-            "CLIENT KILL TYPE normal",
-            "CLIENT KILL TYPE pubsub",
-            "EXEC",
-            "INFO",
-        ];
+        let expected =
+            ["MULTI", "SLAVEOF NO ONE", "CLIENT KILL TYPE normal", "CLIENT KILL TYPE pubsub", "EXEC", "INFO"];
         assert_eq!(lines(&requests), expected);
         assert!(without.starts_with("CONFIG REWRITE: ERR unknown command"), "{without}");
         let results = RedisReply::Array(vec![RedisReply::OK, RedisReply::Integer(1), RedisReply::Integer(0)]);
         let answers = [RedisReply::OK, queued(), queued(), queued(), results];
         assert_eq!(requests.outcome(&answers), OrderPipelineOutcome::Done);
 
-        let no_kill = [
-            RedisReply::OK,
-            queued(),
-            queued(),
-            error("NOPERM"),
-            error("NOPERM"),
-            error("EXECABORT"),
-        ];
+        let no_kill = [RedisReply::OK, queued(), queued(), error("NOPERM"), error("NOPERM"), error("EXECABORT")];
         let (requests, _) = retry(&Order::Promote.form(None, ConfigFile::Rewrite), &no_kill);
-        assert_eq!(
-            lines(&requests),
-            ["MULTI", "SLAVEOF NO ONE", "CONFIG REWRITE", "EXEC", "INFO"]
-        );
+        assert_eq!(lines(&requests), ["MULTI", "SLAVEOF NO ONE", "CONFIG REWRITE", "EXEC", "INFO"]);
         let answers = [RedisReply::OK, queued(), error("NOPERM"), error("EXECABORT")];
         let (requests, _) = retry(&requests, &answers);
         assert_eq!(lines(&requests), ["SLAVEOF NO ONE", "INFO"]);
@@ -305,10 +240,7 @@ mod tests {
     #[test]
     fn a_refused_order_is_not_sent_again() {
         let answers = [RedisReply::OK, error("NOPERM"), error("NOPERM"), error("EXECABORT")];
-        assert_eq!(
-            outcome(&follow(false), &answers),
-            OrderPipelineOutcome::Refused("NOPERM".to_owned())
-        );
+        assert_eq!(outcome(&follow(false), &answers), OrderPipelineOutcome::Refused("NOPERM".to_owned()));
     }
 
     #[test]
@@ -318,10 +250,7 @@ mod tests {
         let expected = ["DISCARD", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "INFO"];
         assert_eq!(lines(&requests), expected);
         assert!(without.starts_with("EXEC: ERR"), "{without}");
-        assert_eq!(
-            requests.outcome(&[RedisReply::OK, RedisReply::OK, error("ERR")]),
-            OrderPipelineOutcome::Done
-        );
+        assert_eq!(requests.outcome(&[RedisReply::OK, RedisReply::OK, error("ERR")]), OrderPipelineOutcome::Done);
         let still_open = requests.outcome(&[error("NOPERM"), queued(), queued()]);
         assert!(matches!(still_open, OrderPipelineOutcome::Refused(_)), "{still_open:?}");
     }
@@ -342,75 +271,39 @@ mod tests {
         let refused = requests.outcome(&[error("ERR none"), error("ERR x")]);
         assert_eq!(refused, OrderPipelineOutcome::Refused("ERR x".to_owned()));
         // The instance ran out of memory while the transaction was queued, and one command is denied.
-        let answers = [
-            RedisReply::OK,
-            queued(),
-            full(),
-            error("NOPERM"),
-            full(),
-            full(),
-            error("EXECABORT"),
-        ];
+        let answers = [RedisReply::OK, queued(), full(), error("NOPERM"), full(), full(), error("EXECABORT")];
         let requests = after(&Order::Promote, &answers);
         assert_eq!(lines(&requests)[1..3], ["SLAVEOF NO ONE", "CLIENT KILL TYPE normal"]);
     }
 
     #[test]
     fn without_multi_the_commands_have_taken_effect_one_by_one() {
-        let answers = [
-            error("ERR unknown command"),
-            RedisReply::OK,
-            error("ERR x"),
-            error("ERR EXEC without MULTI"),
-        ];
+        let answers = [error("ERR unknown command"), RedisReply::OK, error("ERR x"), error("ERR EXEC without MULTI")];
         assert_eq!(outcome(&follow(false), &answers), OrderPipelineOutcome::Done);
         let answers = [error("LOADING"), error("LOADING"), error("LOADING"), error("LOADING")];
-        assert_eq!(
-            outcome(&follow(false), &answers),
-            OrderPipelineOutcome::Refused("LOADING".to_owned())
-        );
+        assert_eq!(outcome(&follow(false), &answers), OrderPipelineOutcome::Refused("LOADING".to_owned()));
     }
 
     #[test]
     fn a_failover_of_redis_itself_is_one_transaction_and_the_reply_to_failover_decides() {
-        let order = Order::Yield {
-            to: "10.0.0.2:6379".parse().unwrap(),
-            host: None,
-            ms: 70,
-        };
-        let expected = [
-            "MULTI",
-            "CLIENT PAUSE 70 WRITE",
-            "FAILOVER TO 10.0.0.2 6379 TIMEOUT 70",
-            "EXEC",
-            "INFO",
-        ];
+        let order = Order::Yield { to: "10.0.0.2:6379".parse().unwrap(), host: None, ms: 70 };
+        let expected = ["MULTI", "CLIENT PAUSE 70 WRITE", "FAILOVER TO 10.0.0.2 6379 TIMEOUT 70", "EXEC", "INFO"];
         assert_eq!(sent(&order), expected);
         let exec = |second: RedisReply| RedisReply::Array(vec![RedisReply::OK, second]);
         let exec_outcome = |exec: RedisReply| outcome(&order, &[RedisReply::OK, queued(), queued(), exec]);
         assert_eq!(exec_outcome(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
-        assert_eq!(
-            exec_outcome(exec(error("ERR x"))),
-            OrderPipelineOutcome::Refused("ERR x".to_owned())
-        );
+        assert_eq!(exec_outcome(exec(error("ERR x"))), OrderPipelineOutcome::Refused("ERR x".to_owned()));
         // Only CLIENT PAUSE was refused: FAILOVER pauses writes as well.
         let answers = [RedisReply::OK, error("NOPERM"), queued(), error("EXECABORT")];
         let (requests, _) = retry(&order.form(None, ConfigFile::Rewrite), &answers);
         assert_eq!(lines(&requests), ["FAILOVER TO 10.0.0.2 6379 TIMEOUT 70", "INFO"]);
         let answers = [RedisReply::OK, queued(), error("NOPERM"), error("EXECABORT")];
-        assert_eq!(
-            outcome(&order, &answers),
-            OrderPipelineOutcome::Refused("NOPERM".to_owned())
-        );
+        assert_eq!(outcome(&order, &answers), OrderPipelineOutcome::Refused("NOPERM".to_owned()));
     }
 
     #[test]
     fn failover_names_the_candidate_by_its_announced_host_name() {
-        let order = Order::Yield {
-            to: "10.0.0.2:6379".parse().unwrap(),
-            host: HostName::new("redis-b").ok(),
-            ms: 70,
-        };
+        let order = Order::Yield { to: "10.0.0.2:6379".parse().unwrap(), host: HostName::new("redis-b").ok(), ms: 70 };
         assert_eq!(sent(&order)[2], "FAILOVER TO redis-b 6379 TIMEOUT 70");
     }
 
@@ -418,10 +311,7 @@ mod tests {
     fn taking_back_undoes_a_failover_a_demotion_and_a_pause() {
         let expected = ["FAILOVER ABORT", "SLAVEOF NO ONE", "CLIENT UNPAUSE", "INFO"];
         for failing_over in [None, Some(true)] {
-            assert_eq!(
-                lines(&Order::TakeBack.form(failing_over, ConfigFile::Rewrite)),
-                expected
-            );
+            assert_eq!(lines(&Order::TakeBack.form(failing_over, ConfigFile::Rewrite)), expected);
         }
         let nothing_to_abort = [error("ERR No failover in progress."), RedisReply::OK, RedisReply::OK];
         assert_eq!(outcome(&Order::TakeBack, &nothing_to_abort), OrderPipelineOutcome::Done);
@@ -437,14 +327,7 @@ mod tests {
             assert!(!kept.contains(&"CONFIG REWRITE".to_owned()), "{order}");
         }
         let saving = Order::SaveFence(ResumedRole::Primary).form(None, ConfigFile::Keep);
-        let expected = [
-            "MULTI",
-            "SLAVEOF 0.0.0.0 0",
-            "CONFIG REWRITE",
-            "SLAVEOF NO ONE",
-            "EXEC",
-            "INFO",
-        ];
+        let expected = ["MULTI", "SLAVEOF 0.0.0.0 0", "CONFIG REWRITE", "SLAVEOF NO ONE", "EXEC", "INFO"];
         assert_eq!(lines(&saving), expected);
     }
 
@@ -469,33 +352,16 @@ mod tests {
     #[test]
     fn a_failover_in_progress_is_aborted_in_the_transaction_that_changes_the_role() {
         let failing_over = |order: &Order| lines(&order.form(Some(true), ConfigFile::Rewrite));
-        let expected = [
-            "MULTI",
-            "FAILOVER ABORT",
-            "SLAVEOF fd00::1 6380",
-            "CONFIG REWRITE",
-            "EXEC",
-            "INFO",
-        ];
+        let expected = ["MULTI", "FAILOVER ABORT", "SLAVEOF fd00::1 6380", "CONFIG REWRITE", "EXEC", "INFO"];
         assert_eq!(failing_over(&follow(false)), expected);
-        assert_eq!(
-            failing_over(&Order::Promote)[1..3],
-            ["FAILOVER ABORT", "SLAVEOF NO ONE"]
-        );
-        assert_eq!(
-            failing_over(&Order::Unpause),
-            sent(&Order::Unpause),
-            "no failover refuses that"
-        );
+        assert_eq!(failing_over(&Order::Promote)[1..3], ["FAILOVER ABORT", "SLAVEOF NO ONE"]);
+        assert_eq!(failing_over(&Order::Unpause), sent(&Order::Unpause), "no failover refuses that");
         let requests = follow(false).form(Some(true), ConfigFile::Rewrite);
         let exec =
             |turned: RedisReply| RedisReply::Array(vec![error("ERR No failover in progress."), turned, RedisReply::OK]);
         let whole = |exec: RedisReply| requests.outcome(&[RedisReply::OK, queued(), queued(), queued(), exec]);
         assert_eq!(whole(exec(RedisReply::OK)), OrderPipelineOutcome::Done);
-        assert_eq!(
-            whole(exec(error("ERR x"))),
-            OrderPipelineOutcome::Refused("ERR x".to_owned())
-        );
+        assert_eq!(whole(exec(error("ERR x"))), OrderPipelineOutcome::Refused("ERR x".to_owned()));
         let no_failover = [RedisReply::OK, error("NOPERM"), queued(), queued(), error("EXECABORT")];
         let (requests, _) = retry(&requests, &no_failover);
         assert_eq!(lines(&requests)[..2], ["MULTI", "SLAVEOF fd00::1 6380"]);

@@ -25,9 +25,7 @@ pub async fn check_access(
     {
         return Err(LinkError::Auth(text.into_owned()));
     }
-    let mut queries = InstanceSetup::NAMES
-        .map(|name| request(["CONFIG", "GET", name]))
-        .to_vec();
+    let mut queries = InstanceSetup::NAMES.map(|name| request(["CONFIG", "GET", name])).to_vec();
     if with_logins {
         queries.push(request(["ACL", "LIST"]));
     }

@@ -16,9 +16,7 @@ pub async fn find_sentinels(target: &InstanceTarget, limit: Duration) -> Result<
         let clients = link.next_reply().await?;
         Ok(ObservedSentinels::read(Some(&subscribers), Some(&clients)))
     };
-    tokio::time::timeout(limit, asked)
-        .await
-        .unwrap_or(Err(LinkError::TimedOut))
+    tokio::time::timeout(limit, asked).await.unwrap_or(Err(LinkError::TimedOut))
 }
 
 /// Whether a line of CLIENT LIST is that of a Sentinel's connection.

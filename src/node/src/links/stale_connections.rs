@@ -32,11 +32,7 @@ pub fn stale_leader_connections(list: &RedisReply, own: &LeaderConnectionName, h
     let named: Vec<_> = named.collect();
     let own_place = own.place_part();
     let is_own = |term, link: &NodeConnection<'_>| term == own.term && link.place == own_place;
-    let newest = named
-        .iter()
-        .filter(|(term, link)| is_own(*term, link))
-        .map(|(_, link)| link.id)
-        .max();
+    let newest = named.iter().filter(|(term, link)| is_own(*term, link)).map(|(_, link)| link.id).max();
     let asking = newest.filter(|_| has_name);
     let is_stale = |(term, link): &&(_, NodeConnection<'_>)| {
         if is_own(*term, link) {
@@ -65,8 +61,7 @@ pub(super) fn others_in(list: Option<&RedisReply>, own: &OwnCluster) -> OtherClu
 
 /// Whether a `CLIENT LIST` line may belong to a cfgserver node's connection.
 pub(super) fn may_be_a_leaders(line: &[u8]) -> bool {
-    line.split(|byte| *byte == b' ')
-        .any(|word| word.starts_with(b"name=cfgserver-"))
+    line.split(|byte| *byte == b' ').any(|word| word.starts_with(b"name=cfgserver-"))
 }
 
 #[cfg(test)]
@@ -128,9 +123,7 @@ mod tests {
     fn lines_of_leader_connections_are_selected() {
         let line = format!("id=3 addr=10.0.0.9:1 fd=8 name={} age=1", own());
         assert!(may_be_a_leaders(line.as_bytes()));
-        assert!(!may_be_a_leaders(
-            b"id=4 addr=10.0.0.9:1 fd=8 name= age=1 cmd=cfgserver-"
-        ));
+        assert!(!may_be_a_leaders(b"id=4 addr=10.0.0.9:1 fd=8 name= age=1 cmd=cfgserver-"));
     }
 
     #[test]
@@ -139,16 +132,8 @@ mod tests {
     }
 
     fn of(generation: u64, acts: bool, may_close: bool) -> LeaderConnectionName {
-        let side = ClusterTag {
-            cluster: "c1".into(),
-            generation,
-            acts,
-        };
-        let cluster = OwnCluster {
-            side,
-            may_close,
-            ..OwnCluster::default()
-        };
+        let side = ClusterTag { cluster: "c1".into(), generation, acts };
+        let cluster = OwnCluster { side, may_close, ..OwnCluster::default() };
         LeaderConnectionName { cluster, ..own() }
     }
 
@@ -159,11 +144,7 @@ mod tests {
                     id=5 addr=10.0.0.9:1 name=cfgserver-aaaaaaaa/10.0.0.1:6379-leader-99 idle=0\n";
         let stale = |own: &LeaderConnectionName| stale_leader_connections(&RedisReply::bulk(list), own, true);
         assert_eq!(stale(&of(5, true, true)), [3, 5]);
-        assert_eq!(
-            stale(&of(5, false, true)),
-            Vec::<u64>::new(),
-            "others act, and nothing was ordered yet"
-        );
+        assert_eq!(stale(&of(5, false, true)), Vec::<u64>::new(), "others act, and nothing was ordered yet");
         assert_eq!(stale(&of(5, false, false)), Vec::<u64>::new(), "it only watches");
     }
 }

@@ -36,11 +36,7 @@ impl CertificateWatch {
         }
         self.end = end.or(self.end);
         let is_urgent = |end: Timestamp| end.0.saturating_sub(now.0) < CertificateExpiry::URGENT_MS;
-        let period = if self.end.is_some_and(is_urgent) {
-            URGENT_PERIOD
-        } else {
-            USUAL_PERIOD
-        };
+        let period = if self.end.is_some_and(is_urgent) { URGENT_PERIOD } else { USUAL_PERIOD };
         self.check = Some(Box::pin(async move {
             tokio::time::sleep(period).await;
             connect(&target, TIMEOUT, &handshakes).await.ok()?.certificate_end()

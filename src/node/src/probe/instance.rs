@@ -84,16 +84,8 @@ impl InstanceProbeTask {
     fn new(shared: Arc<ProbeState>, context: Arc<watch::Sender<GroupContext>>, address: Address) -> Self {
         let known = context.borrow().clone();
         let phase = ProbePhase::of(known.group.id, address);
-        let probe = shared.turn(address, &mut Vec::new(), |turn| {
-            InstanceProbe::new(address, phase, known, turn)
-        });
-        Self {
-            shared,
-            context,
-            probe,
-            connections: Default::default(),
-            certificate: CertificateWatch::default(),
-        }
+        let probe = shared.turn(address, &mut Vec::new(), |turn| InstanceProbe::new(address, phase, known, turn));
+        Self { shared, context, probe, connections: Default::default(), certificate: CertificateWatch::default() }
     }
 
     fn take(&mut self, slot: ConnectionSlot, news: ProbeConnectionEvent) -> Instant {
@@ -110,8 +102,7 @@ impl InstanceProbeTask {
     fn record_certificate(&mut self, end: Option<Timestamp>) {
         let (shared, config) = (&self.shared, &self.probe.context().group.config);
         let target = InstanceTarget::new(self.probe.address(), config).with_tls(&shared.tls);
-        self.certificate
-            .record(end, target, shared.handshakes.clone(), shared.clock.wall());
+        self.certificate.record(end, target, shared.handshakes.clone(), shared.clock.wall());
     }
 
     /// Advances the probe by one step and executes its actions. Returns when the next step is due.
@@ -119,9 +110,7 @@ impl InstanceProbeTask {
         // All probes run on one thread and share the action list, so that a PING allocates nothing.
         let mut actions = std::mem::take(&mut *lock(&self.shared.actions));
         let address = self.probe.address();
-        let mut wake = self
-            .shared
-            .turn(address, &mut actions, |turn| self.probe.handle(happening, turn));
+        let mut wake = self.shared.turn(address, &mut actions, |turn| self.probe.handle(happening, turn));
         let mut results = Vec::new();
         for action in actions.drain(..) {
             results.extend(self.carry_out(action));
@@ -140,10 +129,9 @@ impl InstanceProbeTask {
         let target = || InstanceTarget::new(address, &group.config).with_tls(&shared.tls);
         let connections = &mut self.connections;
         match action {
-            ProbeAction::Connect {
-                slot,
-                timeout_ms: limit_ms,
-            } => connections[slot as usize].connect(target(), limit_ms, shared.handshakes.clone()),
+            ProbeAction::Connect { slot, timeout_ms: limit_ms } => {
+                connections[slot as usize].connect(target(), limit_ms, shared.handshakes.clone())
+            }
             ProbeAction::Close(slot) => connections[slot as usize] = Connection::None,
             ProbeAction::Send(slot, request) => {
                 let name = (request == ProbeRequest::Name).then(|| lock(&shared.link_name).1.clone());
@@ -156,16 +144,12 @@ impl InstanceProbeTask {
             ProbeAction::RenameCommands(slot) => connections[slot as usize].update_renamed_commands(&target()),
             ProbeAction::Lend(slot) => connections[slot as usize].lend(address, &shared.lender),
             ProbeAction::Publish(sighting, change) => {
-                let sighting = Sighting {
-                    certificate_end: self.certificate.end,
-                    ..sighting
-                };
+                let sighting = Sighting { certificate_end: self.certificate.end, ..sighting };
                 shared.board.put_sighting(group.id, address, sighting, change);
             }
             ProbeAction::Vote => shared.changes.mark(group.id),
             ProbeAction::Suspect(suspicion) => {
-                self.context
-                    .send_if_modified(|context| context.apply_suspicion(suspicion));
+                self.context.send_if_modified(|context| context.apply_suspicion(suspicion));
             }
             ProbeAction::Announce(event) => shared.announce.announce(event),
             ProbeAction::NoteSentinel(hello) => self.note_sentinel(hello),

@@ -39,12 +39,8 @@ pub(super) async fn run(
     let mut revisions = shared.board.watch_revision();
     let mut wishes = shared.board.info_requests();
     let (board, lender) = (shared.board.clone(), shared.lender.clone());
-    let mut roster = Roster {
-        wanted: probing::Roster::new(node, shared.settings.probing),
-        shared,
-        tasks,
-        groups: BTreeMap::new(),
-    };
+    let mut roster =
+        Roster { wanted: probing::Roster::new(node, shared.settings.probing), shared, tasks, groups: BTreeMap::new() };
     loop {
         let leader = leadership.borrow_and_update().map(|(leader, _)| leader);
         roster.follow(board.state(), leader);

@@ -19,12 +19,8 @@ pub(super) enum ScriptSpawnError {
 
 pub(super) fn start(words: &CommandLine) -> Result<Child, ScriptSpawnError> {
     let (program, arguments) = words.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
-    let spawned = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn();
+    let spawned =
+        Command::new(program).args(arguments).stdin(Stdio::null()).process_group(0).kill_on_drop(true).spawn();
     spawned.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory => ScriptSpawnError::NoProcess(error),
         _ => ScriptSpawnError::NoProgram(error),

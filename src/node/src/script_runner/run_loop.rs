@@ -134,10 +134,7 @@ impl RunLoop {
             host: switch.from_host.clone().filter(|_| naming == AnnounceMode::Names),
         };
         for group in state.groups() {
-            let recent = group
-                .switches
-                .last()
-                .filter(|switch| wall.0.saturating_sub(switch.at.0) < REPLAY_WINDOW_MS);
+            let recent = group.switches.last().filter(|switch| wall.0.saturating_sub(switch.at.0) < REPLAY_WINDOW_MS);
             if let Some(switch) = recent
                 && self.mark_handled(group.id, switch.revision)
                 && let Some(words) = reconfig_script(
@@ -170,9 +167,7 @@ impl RunLoop {
         };
         let leads = self.leads_since.is_some();
         // The previous leader has run the scripts for events from before this node took over.
-        let own = self
-            .leads_since
-            .is_some_and(|since| event.revision.is_none_or(|revision| revision > since));
+        let own = self.leads_since.is_some_and(|since| event.revision.is_none_or(|revision| revision > since));
         if !own && self.parts.policy != ScriptPolicy::Always {
             return;
         }
@@ -213,10 +208,7 @@ impl RunLoop {
         let now = self.parts.clock.now();
         for (path, process) in self.queue.overdue(now, self.period_ms(DebugPeriod::ScriptRuntime)) {
             process::kill(process);
-            self.announce(EventKind::ScriptTimeout {
-                path: path.into(),
-                process,
-            });
+            self.announce(EventKind::ScriptTimeout { path: path.into(), process });
         }
         while let Some((id, words)) = self.queue.start(now) {
             self.start(id, &words);

@@ -37,11 +37,7 @@ pub(super) struct OverBudget;
 
 impl BufferBudget {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self {
-            bytes_max,
-            used: Mutex::default(),
-            is_tight: AtomicBool::new(false),
-        }
+        Self { bytes_max, used: Mutex::default(), is_tight: AtomicBool::new(false) }
     }
 
     /// Whether more than half of the budget is used.
@@ -59,11 +55,7 @@ pub(super) struct BudgetShare {
 
 impl BudgetShare {
     pub(super) fn new(budget: Arc<BufferBudget>) -> Self {
-        Self {
-            budget,
-            own: 0,
-            shared: Vec::new(),
-        }
+        Self { budget, own: 0, shared: Vec::new() }
     }
 
     /// Records that the connection now holds `own` bytes of its own, and these buffers that others may hold too.
@@ -81,9 +73,7 @@ impl BudgetShare {
             used.release(id);
         }
         let bytes_max = self.budget.bytes_max;
-        self.budget
-            .is_tight
-            .store(used.bytes > bytes_max / 2, Ordering::Relaxed);
+        self.budget.is_tight.store(used.bytes > bytes_max / 2, Ordering::Relaxed);
         if used.bytes > before.max(bytes_max) {
             return Err(OverBudget);
         }

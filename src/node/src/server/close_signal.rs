@@ -48,13 +48,8 @@ impl CloseSignal {
 
     /// Polls for a kill or drain request, for a task that also polls other sources.
     pub(super) fn poll_reason(&self, context: &Context<'_>) -> Poll<CloseReason> {
-        self.poll_raised(KILLED | DRAINING, context).map(|()| {
-            if self.has(KILLED) {
-                CloseReason::Killed
-            } else {
-                CloseReason::Draining
-            }
-        })
+        self.poll_raised(KILLED | DRAINING, context)
+            .map(|()| if self.has(KILLED) { CloseReason::Killed } else { CloseReason::Draining })
     }
 
     fn raise(&self, flag: u8) {

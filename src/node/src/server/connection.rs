@@ -268,8 +268,7 @@ impl Connection {
         let is_restricted = users::is_restricted(&self.session, &self.shared);
         if is_restricted {
             self.input.set_limits(RequestLimits::UNAUTHENTICATED);
-            self.share
-                .get_or_insert_with(|| BudgetShare::new(self.shared.budget.clone()));
+            self.share.get_or_insert_with(|| BudgetShare::new(self.shared.budget.clone()));
         } else {
             self.input.set_limits(self.shared.options.limits);
             self.share = None;
@@ -299,10 +298,7 @@ impl Connection {
     /// Whether buffered input is still decoded. This continues after a half-close, because the
     /// client sent those requests before it.
     fn reads_requests(&self) -> bool {
-        matches!(
-            self.phase,
-            ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(None)
-        )
+        matches!(self.phase, ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(None))
     }
 
     /// Delivers events and answers requests, all from one state. Returns the request of another node, if there is one.
@@ -325,11 +321,8 @@ impl Connection {
         let (node, state) = shared.present();
         (self.revision, self.users_changed) = (state.revision(), state.header().users_changed);
         // Only INFO needs the counters, and reading them takes a lock.
-        let stats = if self.requests.iter().any(reads_counters) {
-            shared.stats(state.revision())
-        } else {
-            Stats::default()
-        };
+        let stats =
+            if self.requests.iter().any(reads_counters) { shared.stats(state.revision()) } else { Stats::default() };
         let view = shared.view(state, &node, &stats, now);
         self.deliver(&view);
         self.hold = None;
@@ -349,10 +342,7 @@ impl Connection {
     }
 
     fn can_answer(&self) -> bool {
-        let open = matches!(
-            self.phase,
-            ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(_)
-        );
+        let open = matches!(self.phase, ClientConnectionPhase::Open | ClientConnectionPhase::Finishing(_));
         open && self.write.is_none() && self.hold.is_none() && self.has_room()
     }
 
@@ -404,10 +394,8 @@ impl Connection {
             Effect::Deferred(survey) => self.survey(survey),
             Effect::Document { made, whole } => self.document(made, whole),
             Effect::Write { write, render } => {
-                let requester = Requester {
-                    users: Some(self.users_changed),
-                    by: Some(Arc::new(self.session.author())),
-                };
+                let requester =
+                    Requester { users: Some(self.users_changed), by: Some(Arc::new(self.session.author())) };
                 let monitors = write.monitors().cloned();
                 let written = self.shared.writes.write(write, requester);
                 self.reply_after(monitors, async move {
@@ -467,18 +455,14 @@ impl Connection {
     }
 
     fn update_listing(&self) {
-        self.registration
-            .set_line(self.session.list_line(self.shared.clock.now()));
+        self.registration.set_line(self.session.list_line(self.shared.clock.now()));
     }
 
     /// Updates the subscriptions that INFO counts, if they have changed.
     fn update_topics(&mut self) {
         let (channels, patterns) = (self.session.channels(), self.session.patterns());
         if *channels != self.topics.channels || *patterns != self.topics.patterns {
-            self.topics = Topics {
-                channels: channels.clone(),
-                patterns: patterns.clone(),
-            };
+            self.topics = Topics { channels: channels.clone(), patterns: patterns.clone() };
             self.registration.set_topics(self.topics.clone());
         }
     }
@@ -501,12 +485,7 @@ impl Connection {
             note_own_address(&self.shared.board, local.ip());
         }
         self.update_listing();
-        let Self {
-            shared,
-            registration,
-            input,
-            ..
-        } = *self;
+        let Self { shared, registration, input, .. } = *self;
         let serving = shared.peers.serve(stream, input.into_bytes(), request);
         shared.node_tasks.spawn("peer connection", async move {
             tokio::select! {
@@ -645,11 +624,7 @@ impl Connection {
         if let Some(report) = self.session.take_legacy_proxy_report(&view.state, view.node.id) {
             // Drop the old entry first: it has the same id, so dropping it later would unregister the new one.
             self.proxy = None;
-            self.proxy = Some(ConnectedProxy::register(
-                &self.shared.board,
-                self.registration.id(),
-                report,
-            ));
+            self.proxy = Some(ConnectedProxy::register(&self.shared.board, self.registration.id(), report));
         }
     }
 
@@ -892,10 +867,7 @@ impl Connection {
     /// it.
     fn survey(&mut self, survey: DeferredReply) {
         let made = self.shared.clone().survey(survey);
-        self.reply_after(
-            None,
-            async move { (made.await.unwrap_or(Reply::error(errors::LOADING)), 0) },
-        );
+        self.reply_after(None, async move { (made.await.unwrap_or(Reply::error(errors::LOADING)), 0) });
     }
 
     /// Replies with a JSON document that includes the leader's data. Later requests on this
@@ -913,11 +885,7 @@ impl Connection {
         monitors: Option<GroupName>,
         reply: impl Future<Output = ReplyAtRevision> + Send + 'static,
     ) {
-        self.write = Some(PendingWrite {
-            stage: WriteStage::Running(Box::pin(reply)),
-            monitors,
-            held_event: None,
-        });
+        self.write = Some(PendingWrite { stage: WriteStage::Running(Box::pin(reply)), monitors, held_event: None });
     }
 
     /// Records the reply to a write. For a subscriber the next step sends it, in order with the
@@ -960,10 +928,7 @@ async fn resumed(hold: Option<RequestDelay>, shared: &ServerState) {
 
 async fn written(write: &mut Option<PendingWrite>) -> ReplyAtRevision {
     match write {
-        Some(PendingWrite {
-            stage: WriteStage::Running(reply),
-            ..
-        }) => reply.await,
+        Some(PendingWrite { stage: WriteStage::Running(reply), .. }) => reply.await,
         _ => std::future::pending().await,
     }
 }

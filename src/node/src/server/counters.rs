@@ -111,11 +111,7 @@ pub(super) async fn sample(shared: Arc<ServerState>) {
         samples.push_back((now, counts));
         let (since, before) = samples[0];
         let elapsed_ms = now.since(since).max(1);
-        let rates = [
-            &counters.ops_per_second,
-            &counters.input_per_second,
-            &counters.output_per_second,
-        ];
+        let rates = [&counters.ops_per_second, &counters.input_per_second, &counters.output_per_second];
         for (rate, (count, before)) in rates.into_iter().zip(counts.into_iter().zip(before)) {
             rate.store((count - before) * 1000 / elapsed_ms, Relaxed);
         }

@@ -105,9 +105,7 @@ async fn receive(
             }
         }
     };
-    tokio::time::timeout(TRANSFER_TIMEOUT, complete)
-        .await
-        .unwrap_or(Ok(None))
+    tokio::time::timeout(TRANSFER_TIMEOUT, complete).await.unwrap_or(Ok(None))
 }
 
 /// Waits for more bytes. Returns false at end of stream.
@@ -180,11 +178,7 @@ async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<
     }
     let plain = response.clone();
     let compress = async move { response.compressed() };
-    shared
-        .surveys
-        .run(&shared.tasks, "survey", compress)
-        .await
-        .unwrap_or(plain)
+    shared.surveys.run(&shared.tasks, "survey", compress).await.unwrap_or(plain)
 }
 
 async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<ServerState>) -> HttpResponse {
@@ -247,10 +241,7 @@ impl ServerState {
                     break made.unwrap_or(Reply::error(errors::LOADING));
                 }
                 Effect::Write { write, render } => {
-                    let requester = Requester {
-                        users: Some(users),
-                        by: Some(Arc::new(session.author())),
-                    };
+                    let requester = Requester { users: Some(users), by: Some(Arc::new(session.author())) };
                     break render(self.writes.write(write, requester).await);
                 }
                 Effect::Local { act, then } => {

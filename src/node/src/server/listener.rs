@@ -82,8 +82,6 @@ async fn admit(stream: Stream, service: Service, shared: &Arc<ServerState>) {
             connection::serve(stream, listener_mode, registration, all)
         });
     } else if let Some(slot) = shared.over_limit_slots.acquire().await {
-        threads.serve(tasks, "over-limit", stream, move |stream| {
-            over_limit::serve(stream, listener_mode, slot, all)
-        });
+        threads.serve(tasks, "over-limit", stream, move |stream| over_limit::serve(stream, listener_mode, slot, all));
     }
 }

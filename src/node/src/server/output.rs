@@ -99,12 +99,7 @@ mod tests {
     fn a_large_shared_reply_is_sent_in_order_without_a_copy() {
         let mut output = Output::default();
         let large = Bytes::from(vec![b'x'; ZERO_COPY_BYTES_MIN]);
-        let replies = [
-            Reply::OK,
-            Reply::Raw(large.clone()),
-            Reply::Null,
-            Reply::Raw("+a\r\n".into()),
-        ];
+        let replies = [Reply::OK, Reply::Raw(large.clone()), Reply::Null, Reply::Raw("+a\r\n".into())];
         replies.iter().for_each(|reply| output.put(reply, Protocol::Resp2));
         assert_eq!(output.ahead, [Bytes::from("+OK\r\n"), large.clone()]);
         assert_eq!(output.ahead[1].as_ptr(), large.as_ptr());

@@ -122,7 +122,5 @@ fn register(
 }
 
 fn is_local(stream: &Stream) -> bool {
-    stream
-        .peer_addr()
-        .is_ok_and(|address| address.ip().to_canonical().is_loopback())
+    stream.peer_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback())
 }

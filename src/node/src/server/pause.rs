@@ -28,10 +28,7 @@ impl Pauses {
         self.until.fetch_max(until.0, Ordering::Relaxed);
         self.pause.send_modify(|pause| {
             let new = match pause.filter(|pause| pause.until > now) {
-                Some(old) => Pause {
-                    until: old.until.max(until),
-                    held: old.held.max(held),
-                },
+                Some(old) => Pause { until: old.until.max(until), held: old.held.max(held) },
                 None => Pause { until, held },
             };
             *pause = Some(new);

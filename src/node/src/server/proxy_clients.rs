@@ -16,10 +16,7 @@ pub(super) struct ProxyAllowlist {
 
 impl ProxyAllowlist {
     pub(super) fn new(allowed: Option<Networks>) -> Self {
-        Self {
-            allowed,
-            logged: HostLogLimiter::default(),
-        }
+        Self { allowed, logged: HostLogLimiter::default() }
     }
 
     /// Whether a client may connect. Logs a refused one.

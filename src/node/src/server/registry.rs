@@ -67,16 +67,8 @@ pub(super) enum ConnectionKind {
 
 impl ConnectionRegistry {
     pub(super) fn new(clock: Clock, options: ServerOptions) -> Self {
-        let inner = Inner {
-            connections_max: options.connections_max,
-            reserve: options.reserve,
-            ..Inner::default()
-        };
-        Self {
-            clock,
-            inner: Mutex::new(inner),
-            denials: Mutex::default(),
-        }
+        let inner = Inner { connections_max: options.connections_max, reserve: options.reserve, ..Inner::default() };
+        Self { clock, inner: Mutex::new(inner), denials: Mutex::default() }
     }
 
     /// Changes the limit and the reserve. Open connections stay open.
@@ -103,16 +95,8 @@ impl ConnectionRegistry {
             close_signal.drain();
         }
         inner.close_signals.insert(id, close_signal.clone());
-        let activity = Activity {
-            at: self.clock.now(),
-            request: "NULL",
-        };
-        Some(Registration {
-            id,
-            close_signal,
-            activity: Arc::new(Mutex::new(activity)),
-            registry: self.clone(),
-        })
+        let activity = Activity { at: self.clock.now(), request: "NULL" };
+        Some(Registration { id, close_signal, activity: Arc::new(Mutex::new(activity)), registry: self.clone() })
     }
 
     /// Closes these connections. Returns how many of them were open.
@@ -133,10 +117,7 @@ impl ConnectionRegistry {
     pub(super) fn drain(&self) {
         let mut inner = self.lock();
         inner.draining = true;
-        inner
-            .close_signals
-            .values()
-            .for_each(|close_signal| close_signal.drain());
+        inner.close_signals.values().for_each(|close_signal| close_signal.drain());
     }
 
     /// Number of channels and of patterns that have subscribers.
@@ -220,11 +201,7 @@ impl Registration {
 
     /// Sets the connection's `CLIENT LIST` line.
     pub(super) fn set_line(&self, line: String) {
-        let row = ClientListRow {
-            line,
-            at: self.registry.clock.now(),
-            activity: self.activity.clone(),
-        };
+        let row = ClientListRow { line, at: self.registry.clock.now(), activity: self.activity.clone() };
         let mut inner = self.registry.lock();
         if inner.close_signals.contains_key(&self.id) {
             inner.rows.insert(self.id, row);
@@ -265,10 +242,7 @@ impl ConnectionRegistry {
     /// authorized. Returns how many were closed.
     pub(crate) fn update_users(&self, users: &Arc<Users>, revision: Revision) -> usize {
         let mut inner = self.lock();
-        let known = KnownUsers {
-            users: users.clone(),
-            revision,
-        };
+        let known = KnownUsers { users: users.clone(), revision };
         let before = std::mem::replace(&mut inner.known_users, known).users;
         if Arc::ptr_eq(&before, users) {
             return 0;
@@ -340,11 +314,7 @@ mod tests {
     use crate::server::topics::Topics;
 
     fn registry(connections_max: usize, reserve: usize) -> Arc<ConnectionRegistry> {
-        let options = ServerOptions {
-            connections_max,
-            reserve,
-            ..ServerOptions::default()
-        };
+        let options = ServerOptions { connections_max, reserve, ..ServerOptions::default() };
         Arc::new(ConnectionRegistry::new(Clock::start(), options))
     }
 
@@ -362,10 +332,7 @@ mod tests {
         connections.extend(register_all(&registry, ConnectionKind::Peer));
         assert_eq!(connections.len(), 6);
         connections.truncate(1);
-        assert!(
-            registry.register(ConnectionKind::Client).is_some(),
-            "a closed connection frees its slot"
-        );
+        assert!(registry.register(ConnectionKind::Client).is_some(), "a closed connection frees its slot");
     }
 
     #[tokio::test]
@@ -382,27 +349,18 @@ mod tests {
     #[tokio::test]
     async fn rows_are_listed_by_id_and_subscribers_counted() {
         let registry = registry(10, 0);
-        let topics = Topics {
-            channels: ["x".into()].into(),
-            ..Topics::default()
-        };
+        let topics = Topics { channels: ["x".into()].into(), ..Topics::default() };
         let register = || registry.register(ConnectionKind::Client).unwrap();
         let (first, second) = (register(), register());
         second.set_line("id=2 age=0\n".to_owned());
         second.set_topics(topics.clone());
         first.set_line("id=1 age=5\n".to_owned());
         assert_eq!(registry.list(), "id=1 age=5\nid=2 age=0\n");
-        assert_eq!(
-            (registry.count(), registry.subscribers(), registry.topics()),
-            (2, 1, (1, 0))
-        );
+        assert_eq!((registry.count(), registry.subscribers(), registry.topics()), (2, 1, (1, 0)));
         second.set_topics(topics);
         assert_eq!((registry.subscribers(), registry.topics()), (1, (1, 0)));
         drop(second);
-        assert_eq!(
-            (registry.count(), registry.subscribers(), registry.topics()),
-            (1, 0, (0, 0))
-        );
+        assert_eq!((registry.count(), registry.subscribers(), registry.topics()), (1, 0, (0, 0)));
     }
 
     #[tokio::test]
@@ -419,20 +377,14 @@ mod tests {
 
     fn joe(rules: &str) -> Arc<Users> {
         let (mut users, name) = (Users::default(), UserName::new("joe").unwrap());
-        let rules: Vec<AclRule> = rules
-            .split(' ')
-            .map(|rule| AclRule::new(rule.as_bytes()).unwrap())
-            .collect();
+        let rules: Vec<AclRule> = rules.split(' ').map(|rule| AclRule::new(rule.as_bytes()).unwrap()).collect();
         let user = users.preview_rules(&name, &rules, &PermissiveVocabulary).unwrap();
         users.put(name, user);
         Arc::new(users)
     }
 
     fn as_joe(users: &Users) -> AuthState {
-        AuthState::User(UserIdentity::new(
-            UserName::new("joe").unwrap(),
-            users.get("joe").unwrap(),
-        ))
+        AuthState::User(UserIdentity::new(UserName::new("joe").unwrap(), users.get("joe").unwrap()))
     }
 
     #[tokio::test]
@@ -440,10 +392,7 @@ mod tests {
         let registry = registry(10, 0);
         let users = joe("on >x &a");
         registry.update_users(&users, 5);
-        let topics = Topics {
-            channels: ["a".into()].into(),
-            ..Topics::default()
-        };
+        let topics = Topics { channels: ["a".into()].into(), ..Topics::default() };
         let connect = || {
             let connection = registry.register(ConnectionKind::Client).unwrap();
             connection.set_topics(topics.clone());

@@ -40,19 +40,12 @@ impl SharedReplies {
             shelves.entry(audience).or_default().clone()
         };
         let mut last = shelf.lock().await;
-        if let Some(made) = last
-            .as_ref()
-            .filter(|made| made.revision >= known && made.at >= asked_at)
-        {
+        if let Some(made) = last.as_ref().filter(|made| made.revision >= known && made.at >= asked_at) {
             return made.reply.clone();
         }
         let (revision, _) = now();
         let reply = make.await;
-        *last = Some(RenderedReply {
-            revision,
-            at: now().1,
-            reply: reply.clone(),
-        });
+        *last = Some(RenderedReply { revision, at: now().1, reply: reply.clone() });
         reply
     }
 }
@@ -67,12 +60,8 @@ mod tests {
     /// Three clients ask while the first reply is made; a change comes before the last of them. Returns who got which reply.
     #[tokio::test]
     async fn clients_that_ask_meanwhile_share_a_reply_unless_something_changed() {
-        let (replies, revision, time, made) = (
-            SharedReplies::default(),
-            AtomicU64::new(1),
-            AtomicU64::new(1),
-            AtomicU64::new(0),
-        );
+        let (replies, revision, time, made) =
+            (SharedReplies::default(), AtomicU64::new(1), AtomicU64::new(1), AtomicU64::new(0));
         let now = || (revision.load(Ordering::Relaxed), Instant(time.load(Ordering::Relaxed)));
         let make = || async {
             let number = made.fetch_add(1, Ordering::Relaxed);

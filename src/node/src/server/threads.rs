@@ -33,10 +33,7 @@ impl ThreadCounts {
     pub(super) fn of_this_machine() -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         let requests = (processors / 2).clamp(1, Self::REQUESTS_MAX);
-        Self {
-            requests,
-            subscribers: processors.min(2 * requests),
-        }
+        Self { requests, subscribers: processors.min(2 * requests) }
     }
 }
 
@@ -123,10 +120,7 @@ mod tests {
 
     #[test]
     fn subscribers_are_spread_over_all_threads_in_turn() {
-        let counts = ThreadCounts {
-            requests: 2,
-            subscribers: 3,
-        };
+        let counts = ThreadCounts { requests: 2, subscribers: 3 };
         let threads = Threads::start(counts).unwrap();
         let _here = threads.first().handle().enter();
         let chosen = (0..4).map(|_| threads.for_subscriber().map(|thread| thread.handle().id()));

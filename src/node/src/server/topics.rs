@@ -51,10 +51,7 @@ mod tests {
 
     fn topics(channels: &[&'static str]) -> Topics {
         Topics {
-            channels: channels
-                .iter()
-                .map(|name| Bytes::from_static(name.as_bytes()))
-                .collect(),
+            channels: channels.iter().map(|name| Bytes::from_static(name.as_bytes())).collect(),
             ..Topics::default()
         }
     }

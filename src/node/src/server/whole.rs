@@ -68,11 +68,7 @@ impl ServerState {
             }
             DocumentKind::Group => self.add_rest(session, reply, |_: &mut NamedStatus| {}).await,
             // The cause is the same, but this error maps to HTTP 403, so a browser shows no login prompt.
-            DocumentKind::Drain
-                if [errors::PROTECTED, errors::PROTECTED_LOCAL]
-                    .map(Reply::error)
-                    .contains(&reply) =>
-            {
+            DocumentKind::Drain if [errors::PROTECTED, errors::PROTECTED_LOCAL].map(Reply::error).contains(&reply) => {
                 Reply::error(errors::PLANNED_WORK_NEEDS_USER)
             }
             DocumentKind::Drain => self.add_rest(session, reply, |_: &mut DrainPlan| {}).await,
@@ -108,9 +104,7 @@ impl ServerState {
             }
             replies
         };
-        let replies = tokio::time::timeout(LEADER_DATA_TIMEOUT, replies)
-            .await
-            .unwrap_or_default();
+        let replies = tokio::time::timeout(LEADER_DATA_TIMEOUT, replies).await.unwrap_or_default();
         let write = async move {
             document.add(&replies);
             finish(&mut document);

@@ -37,20 +37,11 @@ impl MissedSwitches {
             }
             // The leader has yet to adopt a promotion by hand. If it keeps the recorded primary, subscribers must look it up again.
             let seen = sightings.of_members(group);
-            let is_down = seen
-                .get(&group.primary)
-                .is_some_and(|primary| primary.verdict.is_down());
+            let is_down = seen.get(&group.primary).is_some_and(|primary| primary.verdict.is_down());
             if is_down && proven_primary(group, &seen) == known.to {
                 return Some((*id, *known));
             }
-            Some((
-                *id,
-                MissedSwitch {
-                    to: Some(known.from),
-                    noticed_at: now,
-                    ..*known
-                },
-            ))
+            Some((*id, MissedSwitch { to: Some(known.from), noticed_at: now, ..*known }))
         };
         self.found = Arc::new(self.found.iter().filter_map(remaining).collect());
     }
@@ -92,9 +83,5 @@ fn notice(group: &Group, to: Option<Address>, now: Instant) -> MissedSwitch {
             warn!(target: "cfgserver::app", group, primary = %from, "no leader, and the primary was replaced: withholding its address")
         }
     }
-    MissedSwitch {
-        from,
-        to,
-        noticed_at: now,
-    }
+    MissedSwitch { from, to, noticed_at: now }
 }

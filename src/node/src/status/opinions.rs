@@ -29,22 +29,13 @@ pub(crate) async fn exchange(board: Arc<Board>, handle: RaftHandle, clock: Clock
         let status = board.status();
         let request = poll.request();
         let own = answer(&board, &request, clock.now());
-        let misses_some = own
-            .iter()
-            .any(|(_, opinion)| !matches!(opinion, Opinion::Reached { .. }));
+        let misses_some = own.iter().any(|(_, opinion)| !matches!(opinion, Opinion::Reached { .. }));
         lock(&board.complaints).misses_instances = misses_some;
         let electorate: BTreeSet<NodeId> = board.state().electorate().collect();
-        let peers: Vec<_> = status
-            .peers
-            .iter()
-            .filter(|peer| !peer.down && electorate.contains(&peer.id))
-            .collect();
+        let peers: Vec<_> = status.peers.iter().filter(|peer| !peer.down && electorate.contains(&peer.id)).collect();
         let mut replies = BTreeMap::new();
         if misses_some || peers.iter().any(|peer| peer.complaints.misses_instances) {
-            let asking: Vec<_> = peers
-                .iter()
-                .map(|peer| handle.ask_opinions(peer.id, &request))
-                .collect();
+            let asking: Vec<_> = peers.iter().map(|peer| handle.ask_opinions(peer.id, &request)).collect();
             let answers = join_all(asking).await;
             let mut is_complete = true;
             for (peer, opinions) in peers.iter().zip(answers) {

@@ -28,10 +28,7 @@ async fn fail_over(leader: &TestedLeader, group: &str) -> Result<WriteReply, Wri
 
 /// Another operator changes the failover timeout of `g` right before the next proposal that `selects` matches.
 fn interfere(leader: &TestedLeader, selects: fn(&Command) -> bool) {
-    let change = Command::Set {
-        name: name("g"),
-        settings: vec![Setting::FailoverTimeoutMs(60_000)],
-    };
+    let change = Command::Set { name: name("g"), settings: vec![Setting::FailoverTimeoutMs(60_000)] };
     *lock(&leader.cluster.interference) = Some((selects, change));
 }
 
@@ -39,26 +36,13 @@ fn interfere(leader: &TestedLeader, selects: fn(&Command) -> bool) {
 async fn stall_switchover(leader: &TestedLeader) {
     leader.cluster.lease.store(false, Ordering::SeqCst);
     let reply = fail_over(leader, "g").await.unwrap();
-    let is_done = matches!(
-        reply,
-        WriteReply::Outcome {
-            outcome: CommandOutcome::Done { .. },
-            ..
-        }
-    );
+    let is_done = matches!(reply, WriteReply::Outcome { outcome: CommandOutcome::Done { .. }, .. });
     assert!(is_done, "{reply:?}");
 }
 
 /// Waits until an instance has a connection of a leader, or until it has none.
 async fn until_order_link(server: &Server, is_open: bool) {
-    let has_link = async || {
-        server
-            .call(["CLIENT", "LIST"])
-            .await
-            .as_text()
-            .unwrap()
-            .contains("-leader-")
-    };
+    let has_link = async || server.call(["CLIENT", "LIST"]).await.as_text().unwrap().contains("-leader-");
     let waiting = async {
         while has_link().await != is_open {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -112,19 +96,11 @@ async fn reset_forgets_unreachable_members() {
     }
     let (leader, primary, replica) = TestedLeader::with_group().await;
     let mut second = Server::replica_of(&primary, &[]).await;
-    leader
-        .until_group("it is a member", |group| group.members.len() == 3)
-        .await;
+    leader.until_group("it is a member", |group| group.members.len() == 3).await;
     leader.kill(&mut second);
     leader.until_down(second.address).await;
     let reply = leader.api.reset(b"g*".to_vec(), None).await.unwrap();
-    let is_counted = matches!(
-        reply,
-        WriteReply::Outcome {
-            outcome: CommandOutcome::Count(1),
-            ..
-        }
-    );
+    let is_counted = matches!(reply, WriteReply::Outcome { outcome: CommandOutcome::Count(1), .. });
     assert!(is_counted, "{reply:?}");
     let members = [&primary, &replica, &second].map(|server| leader.group().members.contains_key(&server.address));
     assert_eq!(members, [true, true, false]);
@@ -138,9 +114,7 @@ async fn without_the_lease_no_order_goes_out() {
     let (leader, mut primary, replica) = TestedLeader::with_group().await;
     leader.cluster.lease.store(false, Ordering::SeqCst);
     leader.kill(&mut primary);
-    leader
-        .until_group("the failover", |group| group.failover.is_some())
-        .await;
+    leader.until_group("the failover", |group| group.failover.is_some()).await;
     let refusals = || leader.cluster.lease_refusals.load(Ordering::SeqCst);
     let before = refusals();
     leader.until("the order is retried", |_| refusals() >= before + 3).await;
@@ -182,11 +156,7 @@ async fn a_group_that_is_removed_during_a_switchover_leaves_no_link_behind() {
 #[tokio::test]
 async fn votes_of_another_term_do_not_count() {
     let leader = TestedLeader::start();
-    let report = |sequence, whole| VoteReport {
-        sequence,
-        whole,
-        votes: Vec::new(),
-    };
+    let report = |sequence, whole| VoteReport { sequence, whole, votes: Vec::new() };
     leader.api.votes(2, report(1, true));
     leader.cluster.elect(2, 2);
     assert_eq!(leader.api.votes(2, report(2, true)), VoteAck::NotLeader);
@@ -216,23 +186,10 @@ async fn a_fleet_file_is_compared_again_if_its_group_changes_meanwhile() {
     let level = cfgserver_state::LEVEL;
     leader.cluster.apply(Command::Raise { level });
     interfere(&leader, |command| matches!(command, Command::ApplyFleet { .. }));
-    let own = SettingOverrides {
-        settings: vec![Setting::ParallelSyncs(2)],
-        ..SettingOverrides::default()
-    };
-    let group = FleetGroup {
-        own,
-        ..FleetGroup::default()
-    };
-    let fleet = Fleet {
-        groups: BTreeMap::from([(name("g"), group)]),
-        ..Fleet::default()
-    };
-    let request = FleetRequest {
-        fleet,
-        apply: true,
-        ..FleetRequest::default()
-    };
+    let own = SettingOverrides { settings: vec![Setting::ParallelSyncs(2)], ..SettingOverrides::default() };
+    let group = FleetGroup { own, ..FleetGroup::default() };
+    let fleet = Fleet { groups: BTreeMap::from([(name("g"), group)]), ..Fleet::default() };
+    let request = FleetRequest { fleet, apply: true, ..FleetRequest::default() };
     let applied = leader.api.fleet(request, None).await;
     assert!(matches!(applied, Ok(WriteReply::Told(_))), "{applied:?}");
     assert!(lock(&leader.cluster.interference).is_none());

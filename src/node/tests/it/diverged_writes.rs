@@ -15,15 +15,9 @@ async fn writes_without_a_replication_backlog_are_not_missed() {
     client.call(&[request(["SET", "a", "1"])], SOON).await.unwrap();
     let leaver = DivergedWritesSource {
         target: server.target(),
-        fork: Fork {
-            replid: "0123456789".into(),
-            first: 1,
-        },
+        fork: Fork { replid: "0123456789".into(), first: 1 },
         primary: server.target(),
         now: Timestamp(1),
     };
-    assert_eq!(
-        read_diverged_writes(&leaver, None).await,
-        Err(DivergedWritesError::NoBacklog)
-    );
+    assert_eq!(read_diverged_writes(&leaver, None).await, Err(DivergedWritesError::NoBacklog));
 }

@@ -31,19 +31,13 @@ async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on_timed(
     let seen = world.wait_down(server.address).await;
     let silence_ms = world.down_since(server.address).since(seen.ping_sent_at.unwrap());
     assert!(silence_ms >= 1_000, "down {silence_ms} ms after the unanswered PING");
-    bench_limit(
-        "the detection",
-        Duration::from_millis(silence_ms),
-        Duration::from_secs(1) + SLACK,
-    );
+    bench_limit("the detection", Duration::from_millis(silence_ms), Duration::from_secs(1) + SLACK);
     let is_down = |kind: &EventKind| matches!(kind, EventKind::Down(InstanceRef::Primary { .. }));
     world.wait_event("+sdown", is_down).await;
     world.wait_vote(VoteVerdict::Down).await;
     server.thaw();
     world.wait_up(server.address).await;
-    world
-        .wait_event("-sdown", |kind| matches!(kind, EventKind::NotDown(_)))
-        .await;
+    world.wait_event("-sdown", |kind| matches!(kind, EventKind::NotDown(_))).await;
     world.wait_vote(VoteVerdict::Up).await;
 }
 
@@ -62,9 +56,7 @@ async fn a_killed_primary_is_down_and_a_restarted_one_is_another_process() {
     server.restart().await;
     world.wait_up(server.address).await;
     world.wait_facts(server.address, |info| info.run_id != before).await;
-    world
-        .wait_event("+reboot", |kind| matches!(kind, EventKind::Reboot(_)))
-        .await;
+    world.wait_event("+reboot", |kind| matches!(kind, EventKind::Reboot(_))).await;
 }
 
 #[tokio::test]
@@ -80,11 +72,7 @@ async fn refused_connections_shorten_the_wait_when_the_group_says_so_timed() {
     let killed_at = world.clock.now();
     world.wait_down(server.address).await;
     let took_ms = world.down_since(server.address).since(killed_at);
-    bench_limit(
-        "the detection",
-        Duration::from_millis(took_ms),
-        Duration::from_millis(200) + SLACK,
-    );
+    bench_limit("the detection", Duration::from_millis(took_ms), Duration::from_millis(200) + SLACK);
 }
 
 #[tokio::test]
@@ -95,17 +83,10 @@ async fn facts_of_primary_and_replica_are_on_the_board_and_in_the_vote() {
     let primary = Server::start(&[]).await;
     let replica = Server::replica_of(&primary, &[]).await;
     let world = ProbedGroup::watching(&primary, &[]);
-    let info = world
-        .wait_facts(primary.address, |info| info.role == Role::Primary)
-        .await;
-    assert_eq!(
-        info.replicas.iter().map(|line| line.address).collect::<Vec<_>>(),
-        [replica.address]
-    );
+    let info = world.wait_facts(primary.address, |info| info.role == Role::Primary).await;
+    assert_eq!(info.replicas.iter().map(|line| line.address).collect::<Vec<_>>(), [replica.address]);
     world.learn(replica.address);
-    let info = world
-        .wait_facts(replica.address, |info| info.role == Role::Replica)
-        .await;
+    let info = world.wait_facts(replica.address, |info| info.role == Role::Replica).await;
     assert_eq!((info.primary, info.primary_link_up), (Some(primary.address), true));
     world.wait_up(replica.address).await;
     world
@@ -159,17 +140,9 @@ async fn a_member_that_is_removed_is_left_alone() {
     let world = ProbedGroup::watching(&server, &[]);
     world.wait_up(server.address).await;
     assert!(clients(&server).await.contains("name=cfgserver-01234567-probe"));
-    world.apply(Command::Remove {
-        name: world.name.clone(),
-    });
-    world
-        .wait("its sighting is gone", || {
-            world.sighting(server.address).is_none().then_some(())
-        })
-        .await;
-    world
-        .wait("its vote is gone", || world.vote().is_none().then_some(()))
-        .await;
+    world.apply(Command::Remove { name: world.name.clone() });
+    world.wait("its sighting is gone", || world.sighting(server.address).is_none().then_some(())).await;
+    world.wait("its vote is gone", || world.vote().is_none().then_some(())).await;
     let until = world.clock.now().plus(SOON.as_millis() as u64);
     while clients(&server).await.contains("probe") {
         assert!(world.clock.now() < until, "the probe is still connected");
@@ -208,10 +181,7 @@ async fn a_closed_connection_is_no_evidence() {
         tokio::time::sleep(Duration::from_millis(37)).await;
     }
     world.wait_up(server.address).await;
-    let downs = world
-        .events()
-        .into_iter()
-        .filter(|kind| matches!(kind, EventKind::Down(_)));
+    let downs = world.events().into_iter().filter(|kind| matches!(kind, EventKind::Down(_)));
     assert_eq!(downs.count(), 0);
 }
 
@@ -224,21 +194,12 @@ async fn a_replica_that_is_promoted_by_hand_changes_its_role() {
     let replica = Server::replica_of(&primary, &[]).await;
     let world = ProbedGroup::watching(&primary, &[]);
     world.learn(replica.address);
-    world
-        .wait_facts(replica.address, |info| info.role == Role::Replica)
-        .await;
+    world.wait_facts(replica.address, |info| info.role == Role::Replica).await;
     replica.call(["REPLICAOF", "NO", "ONE"]).await;
     world.board.request_info(world.group);
     world
         .wait_event("-role-change", |kind| {
-            matches!(
-                kind,
-                EventKind::RoleChange {
-                    to_primary: true,
-                    agrees: false,
-                    ..
-                }
-            )
+            matches!(kind, EventKind::RoleChange { to_primary: true, agrees: false, .. })
         })
         .await;
 }
@@ -262,11 +223,7 @@ async fn votes_are_whole_for_each_leader_and_after_a_gap_and_are_refreshed() {
     // One or two for the leader before may still be on their way.
     let first = world.wait_reports(6).await;
     let first_new = first.iter().find(|report| report.whole);
-    assert_eq!(
-        first_new.map(|report| report.votes.len()),
-        Some(1),
-        "a new leader gets the whole set"
-    );
+    assert_eq!(first_new.map(|report| report.votes.len()), Some(1), "a new leader gets the whole set");
 
     world.answer(VoteAck::WantWhole);
     world.forget_reports();
@@ -288,15 +245,10 @@ async fn a_vote_is_about_the_process_that_the_state_names() {
     assert_eq!(world.vote().unwrap().key.run_id, None);
     world.learn_facts(
         server.address,
-        ReplicatedMember {
-            run_id: Some(RunId::new("abc")),
-            ..ReplicatedMember::default()
-        },
+        ReplicatedMember { run_id: Some(RunId::new("abc")), ..ReplicatedMember::default() },
     );
     world
-        .wait("the vote has another key", || {
-            (world.vote()?.key.run_id == Some(RunId::new("abc"))).then_some(())
-        })
+        .wait("the vote has another key", || (world.vote()?.key.run_id == Some(RunId::new("abc"))).then_some(()))
         .await;
 }
 
@@ -308,16 +260,10 @@ async fn a_silent_connection_is_replaced_before_a_verdict_when_another_one_answe
     });
     let world = ProbedGroup::watching_address(fake.address, &[Setting::DownAfterMs(1_000)]);
     world.wait_up(fake.address).await;
-    world
-        .wait("there is a second connection", || {
-            (fake.connections() == 2).then_some(())
-        })
-        .await;
+    world.wait("there is a second connection", || (fake.connections() == 2).then_some(())).await;
     let began_at = world.clock.now();
     let later = |seen: &Sighting| seen.ok_reply_at.since(began_at) > 1_500;
-    world
-        .wait_sighting("the second connection goes on", fake.address, later)
-        .await;
+    world.wait_sighting("the second connection goes on", fake.address, later).await;
     assert_eq!(world.downs(), 0);
     assert_eq!(fake.connections(), 2);
 }
@@ -325,10 +271,8 @@ async fn a_silent_connection_is_replaced_before_a_verdict_when_another_one_answe
 #[tokio::test]
 async fn a_server_that_closes_every_connection_is_down_and_is_not_hammered() {
     let fake = FakeRedis::start(|_, _, _| Deed::Close);
-    let world = ProbedGroup::watching_address(
-        fake.address,
-        &[Setting::DownAfterMs(60_000), Setting::RefusedAfterMs(500)],
-    );
+    let world =
+        ProbedGroup::watching_address(fake.address, &[Setting::DownAfterMs(60_000), Setting::RefusedAfterMs(500)]);
     world.wait_down(fake.address).await;
     assert!(fake.connections() < 30, "{} connections", fake.connections());
 }
@@ -343,11 +287,7 @@ async fn a_server_that_talks_unasked_is_no_instance() {
 
 #[tokio::test]
 async fn loading_is_up_and_busy_is_not() {
-    for (answer, is_up) in [
-        ("-LOADING Redis is loading", true),
-        ("-MASTERDOWN Link", true),
-        ("-BUSY script", false),
-    ] {
+    for (answer, is_up) in [("-LOADING Redis is loading", true), ("-MASTERDOWN Link", true), ("-BUSY script", false)] {
         let fake = FakeRedis::start(move |_, _, name| match name {
             "PING" => Deed::Say(format!("{answer}\r\n")),
             _ => healthy(name),
@@ -391,13 +331,9 @@ async fn a_node_that_stood_still_does_not_judge_by_that_time() {
     world.wait_up(server.address).await;
     server.freeze();
     world.stall(Duration::from_millis(2_000));
-    world
-        .wait_event("+tilt", |kind| matches!(kind, EventKind::Tilt { entered: true }))
-        .await;
+    world.wait_event("+tilt", |kind| matches!(kind, EventKind::Tilt { entered: true })).await;
     server.thaw();
-    world
-        .wait_event("-tilt", |kind| matches!(kind, EventKind::Tilt { entered: false }))
-        .await;
+    world.wait_event("-tilt", |kind| matches!(kind, EventKind::Tilt { entered: false })).await;
     assert_eq!(world.downs(), 0);
     world.wait_up(server.address).await;
 }

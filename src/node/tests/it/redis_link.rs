@@ -30,25 +30,17 @@ fn leader(node: &str, term: Term) -> LeaderConnectionName {
 }
 
 async fn open(server: &Server) -> OrderLink {
-    OrderLink::open(&server.target(), leader("0123456789", 7), SOON)
-        .await
-        .unwrap()
+    OrderLink::open(&server.target(), leader("0123456789", 7), SOON).await.unwrap()
 }
 
 async fn give(link: &mut OrderLink, order: Order) -> Result<Option<Role>, OrderError> {
     let expected = link.last_info().run_id.clone();
-    let info = link
-        .execute((&order, ConfigFile::Rewrite), &expected, &|_: &InstanceInfo| true, SOON)
-        .await?;
+    let info = link.execute((&order, ConfigFile::Rewrite), &expected, &|_: &InstanceInfo| true, SOON).await?;
     Ok(info.map(|info| info.role))
 }
 
 fn follow(primary: Address) -> Order {
-    Order::ReplicaOf {
-        host: None,
-        primary,
-        disconnect_clients: false,
-    }
+    Order::ReplicaOf { host: None, primary, disconnect_clients: false }
 }
 
 /// A server with a replica whose configuration has these lines.
@@ -69,15 +61,8 @@ async fn a_replica_is_promoted_and_remembers_it() {
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
     assert_eq!(link.last_info().role, Role::Primary);
     let file = std::fs::read_to_string(replica.folder.path().join("redis.conf")).unwrap();
-    assert!(
-        !file.contains("replicaof 127"),
-        "CONFIG REWRITE was not carried out: {file}"
-    );
-    assert_eq!(
-        give(&mut link, Order::Promote).await,
-        Ok(Some(Role::Primary)),
-        "twice is as good as once"
-    );
+    assert!(!file.contains("replicaof 127"), "CONFIG REWRITE was not carried out: {file}");
+    assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)), "twice is as good as once");
 }
 
 #[tokio::test]
@@ -106,15 +91,8 @@ async fn an_instance_is_made_to_follow() {
     assert_eq!(give(&mut link, follow(primary.address)).await, Ok(Some(Role::Replica)));
     assert_eq!(link.last_info().primary, Some(primary.address));
     other.wait_info("master_link_status:up").await;
-    assert!(
-        client.call(&[request(["PING"])], SOON).await.is_ok(),
-        "clients were not to be dropped"
-    );
-    let order = Order::ReplicaOf {
-        host: None,
-        primary: primary.address,
-        disconnect_clients: true,
-    };
+    assert!(client.call(&[request(["PING"])], SOON).await.is_ok(), "clients were not to be dropped");
+    let order = Order::ReplicaOf { host: None, primary: primary.address, disconnect_clients: true };
     give(&mut link, order).await.unwrap();
     assert_eq!(client.next_reply().await, Err(LinkError::Closed));
 }
@@ -164,9 +142,7 @@ async fn orders_go_out_under_the_names_that_the_instance_has_for_them() {
     }
     let commands = ["auth", "client", "config", "exec", "info", "multi", "slaveof"];
     let renamed: BTreeMap<String, String> = commands.map(|name| (name.to_owned(), format!("own-{name}"))).into();
-    let lines = renamed
-        .iter()
-        .map(|(usual, own)| format!("rename-command {usual} {own}"));
+    let lines = renamed.iter().map(|(usual, own)| format!("rename-command {usual} {own}"));
     let lines = lines.collect::<Vec<_>>().join("\n");
     let replica = Server::start(&[&lines, "requirepass secret", "replicaof 127.0.0.1 1"]).await;
     let mut target = replica.target_with("", "secret");
@@ -185,19 +161,13 @@ async fn what_the_instance_refuses_is_told_in_its_words() {
     }
     let (_primary, replica) = pair(&["rename-command SLAVEOF \"\""]).await;
     let refused = give(&mut open(&replica).await, Order::Promote).await;
-    assert!(
-        matches!(&refused, Err(OrderError::Refused(text)) if text.contains("unknown command")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(OrderError::Refused(text)) if text.contains("unknown command")), "{refused:?}");
 
     let (_primary, replica) = pair(&["user watcher on >secret ~* +@all -slaveof"]).await;
     let target = replica.target_with("watcher", "secret");
     let mut link = OrderLink::open(&target, leader("0123456789", 7), SOON).await.unwrap();
     let refused = give(&mut link, Order::Promote).await;
-    assert!(
-        matches!(&refused, Err(OrderError::Refused(text)) if text.contains("NOPERM")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(OrderError::Refused(text)) if text.contains("NOPERM")), "{refused:?}");
     assert!(replica.says("role:slave").await);
 }
 
@@ -210,12 +180,7 @@ async fn another_process_gets_no_order() {
     let mut link = open(&replica).await;
     let found = link.last_info().run_id.clone();
     let refused = link
-        .execute(
-            (&Order::Promote, ConfigFile::Rewrite),
-            &RunId::new("other"),
-            &|_: &InstanceInfo| true,
-            SOON,
-        )
+        .execute((&Order::Promote, ConfigFile::Rewrite), &RunId::new("other"), &|_: &InstanceInfo| true, SOON)
         .await;
     assert_eq!(refused, Err(OrderError::OtherProcess { found }));
     assert!(replica.says("role:slave").await);
@@ -230,25 +195,11 @@ async fn a_process_that_was_restarted_gets_no_order_over_the_old_link() {
     let mut link = open(&replica).await;
     let before = link.last_info().run_id.clone();
     replica.restart().await;
-    let info = link
-        .execute(
-            (&Order::Promote, ConfigFile::Rewrite),
-            &before,
-            &|_: &InstanceInfo| true,
-            SOON,
-        )
-        .await;
+    let info = link.execute((&Order::Promote, ConfigFile::Rewrite), &before, &|_: &InstanceInfo| true, SOON).await;
     let info = info.unwrap().unwrap();
     assert_ne!(info.run_id, before, "the new process was only looked at");
     assert_eq!(info.role, Role::Replica);
-    let refused = link
-        .execute(
-            (&Order::Promote, ConfigFile::Rewrite),
-            &before,
-            &|_: &InstanceInfo| true,
-            SOON,
-        )
-        .await;
+    let refused = link.execute((&Order::Promote, ConfigFile::Rewrite), &before, &|_: &InstanceInfo| true, SOON).await;
     assert!(matches!(refused, Err(OrderError::OtherProcess { .. })), "{refused:?}");
     assert!(replica.says("role:slave").await);
 }
@@ -261,25 +212,12 @@ async fn the_fence_is_asked_right_before_each_write() {
     let (_primary, replica) = pair(&["rename-command CONFIG \"\""]).await;
     let mut link = open(&replica).await;
     let run_id = link.last_info().run_id.clone();
-    let refused = link
-        .execute(
-            (&Order::Promote, ConfigFile::Rewrite),
-            &run_id,
-            &|_: &InstanceInfo| false,
-            SOON,
-        )
-        .await;
+    let refused = link.execute((&Order::Promote, ConfigFile::Rewrite), &run_id, &|_: &InstanceInfo| false, SOON).await;
     assert_eq!(refused, Err(OrderError::LeaseLost));
     let asked = AtomicU32::new(0);
     let once = |_: &InstanceInfo| asked.fetch_add(1, Ordering::Relaxed) == 0;
-    let refused = link
-        .execute((&Order::Promote, ConfigFile::Rewrite), &run_id, &once, SOON)
-        .await;
-    assert_eq!(
-        refused,
-        Err(OrderError::LeaseLost),
-        "the transaction fails, the bare order needs the fence again"
-    );
+    let refused = link.execute((&Order::Promote, ConfigFile::Rewrite), &run_id, &once, SOON).await;
+    assert_eq!(refused, Err(OrderError::LeaseLost), "the transaction fails, the bare order needs the fence again");
     assert!(replica.says("role:slave").await);
 }
 
@@ -296,17 +234,11 @@ async fn links_of_older_leaders_and_those_that_were_given_up_are_closed_and_othe
     let name = request(["CLIENT", "SETNAME", "cfgserver-aaaaaaaa-probe"]);
     probe.call(&[name], SOON).await.unwrap();
     let mut given_up = connect(leader("bbbbbbbbbb", 7)).await;
-    let by_another_way = LeaderConnectionName {
-        instance: "10.0.0.2:6379".parse().unwrap(),
-        ..leader("bbbbbbbbbb", 7)
-    };
+    let by_another_way = LeaderConnectionName { instance: "10.0.0.2:6379".parse().unwrap(), ..leader("bbbbbbbbbb", 7) };
     let mut by_another_way = connect(by_another_way).await;
     let mut again = connect(leader("bbbbbbbbbb", 7)).await;
     for link in [&mut older, &mut given_up] {
-        assert_eq!(
-            link.refresh(SOON).await.unwrap_err(),
-            OrderError::Link(LinkError::Closed)
-        );
+        assert_eq!(link.refresh(SOON).await.unwrap_err(), OrderError::Link(LinkError::Closed));
     }
     for link in [&mut newer, &mut by_another_way, &mut again] {
         link.refresh(SOON).await.unwrap();
@@ -321,22 +253,13 @@ async fn a_pause_holds_back_writes_until_it_is_taken_back() {
     }
     let server = Server::start(&[]).await;
     let mut link = open(&server).await;
-    assert_eq!(
-        give(&mut link, Order::Pause { ms: 60_000 }).await,
-        Ok(Some(Role::Primary))
-    );
+    assert_eq!(give(&mut link, Order::Pause { ms: 60_000 }).await, Ok(Some(Role::Primary)));
     let mut client = Link::connect(&server.target(), SOON).await.unwrap();
     client.call(&[request(["GET", "key"])], SOON).await.unwrap();
     client.queue(&request(["SET", "key", "value"]));
-    assert!(
-        tokio::time::timeout(PATIENCE, client.next_reply()).await.is_err(),
-        "a write went through a pause"
-    );
+    assert!(tokio::time::timeout(PATIENCE, client.next_reply()).await.is_err(), "a write went through a pause");
     assert_eq!(give(&mut link, Order::Unpause).await, Ok(Some(Role::Primary)));
-    assert_eq!(
-        tokio::time::timeout(SOON, client.next_reply()).await.unwrap(),
-        Ok(RedisReply::OK)
-    );
+    assert_eq!(tokio::time::timeout(SOON, client.next_reply()).await.unwrap(), Ok(RedisReply::OK));
 }
 
 #[tokio::test]
@@ -348,11 +271,7 @@ async fn a_paused_primary_can_be_made_to_follow() {
     let mut old = open(&primary).await;
     give(&mut old, Order::Pause { ms: 60_000 }).await.unwrap();
     give(&mut open(&replica).await, Order::Promote).await.unwrap();
-    let order = Order::ReplicaOf {
-        host: None,
-        primary: replica.address,
-        disconnect_clients: true,
-    };
+    let order = Order::ReplicaOf { host: None, primary: replica.address, disconnect_clients: true };
     assert_eq!(give(&mut old, order).await, Ok(Some(Role::Replica)));
     primary.wait_info("master_link_status:up").await;
 }
@@ -365,18 +284,11 @@ async fn a_hung_instance_times_out_and_a_dead_one_refuses() {
     let mut server = Server::start(&[]).await;
     let mut link = Link::connect(&server.target(), SOON).await.unwrap();
     server.freeze();
-    assert_eq!(
-        link.call(&[request(["PING"])], PATIENCE).await,
-        Err(LinkError::TimedOut)
-    );
+    assert_eq!(link.call(&[request(["PING"])], PATIENCE).await, Err(LinkError::TimedOut));
     let opened = OrderLink::open(&server.target(), leader("0123456789", 7), PATIENCE).await;
     assert_eq!(opened.unwrap_err(), OrderError::Link(LinkError::TimedOut));
     server.thaw();
-    assert_eq!(
-        link.call(&[request(["PING"])], SOON).await,
-        Err(LinkError::TimedOut),
-        "its answers are out of step"
-    );
+    assert_eq!(link.call(&[request(["PING"])], SOON).await, Err(LinkError::TimedOut), "its answers are out of step");
     server.kill();
     let refused = Link::connect(&server.target(), SOON).await;
     assert_eq!(refused.unwrap_err(), LinkError::Refused);
@@ -393,9 +305,7 @@ async fn a_connection_that_closes_under_an_order_is_looked_at_again() {
         (0, "INFO") => info("aa", "slave"),
         _ => healthy(name),
     });
-    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-        .await
-        .unwrap();
+    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
     assert_eq!(fake.connections(), 2);
     assert_eq!(link.refresh(SOON).await.unwrap().role, Role::Primary);
@@ -410,20 +320,14 @@ async fn an_instance_without_a_run_id_takes_orders() {
             promoted.store(true, Ordering::SeqCst);
             return Deed::Say("*1\r\n+OK\r\n".to_owned());
         }
-        let role = if promoted.load(Ordering::SeqCst) {
-            "master"
-        } else {
-            "replica"
-        };
+        let role = if promoted.load(Ordering::SeqCst) { "master" } else { "replica" };
         let text = format!("process_id:1\r\ntcp_port:6379\r\nrole:{role}\r\n");
         match name {
             "INFO" => Deed::Say(format!("${}\r\n{text}\r\n", text.len())),
             _ => healthy(name),
         }
     });
-    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-        .await
-        .unwrap();
+    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
     assert_eq!(link.last_info().role, Role::Replica);
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
 }
@@ -443,9 +347,7 @@ async fn an_order_that_was_lost_with_its_connection_is_not_taken_for_done() {
             (_, _, "INFO") => info("aa", role),
             _ => healthy(name),
         });
-        let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-            .await
-            .unwrap();
+        let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
         let given = give(&mut link, order.clone()).await;
         assert_eq!(given, Err(OrderError::Link(LinkError::Closed)), "{order}");
         assert_eq!(fake.connections(), 2, "{order}");
@@ -459,19 +361,11 @@ async fn an_order_without_an_answer_times_out_and_the_link_is_not_used_again() {
         "INFO" => info("aa", "slave"),
         _ => healthy(name),
     });
-    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-        .await
-        .unwrap();
+    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
     let expected = RunId::new("aa");
     for _ in 0..2 {
-        let reply = link
-            .execute(
-                (&Order::Promote, ConfigFile::Rewrite),
-                &expected,
-                &|_: &InstanceInfo| true,
-                PATIENCE,
-            )
-            .await;
+        let reply =
+            link.execute((&Order::Promote, ConfigFile::Rewrite), &expected, &|_: &InstanceInfo| true, PATIENCE).await;
         assert_eq!(reply, Err(OrderError::Link(LinkError::TimedOut)));
     }
     assert_eq!(fake.connections(), 1);
@@ -481,14 +375,8 @@ async fn an_order_without_an_answer_times_out_and_the_link_is_not_used_again() {
 async fn something_that_is_no_instance_gets_no_link() {
     let fake = FakeRedis::start(|_, _, _| Deed::Say("!what\r\n".to_owned()));
     let opened = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await;
-    assert!(
-        matches!(opened, Err(OrderError::Link(LinkError::Protocol(_)))),
-        "{opened:?}"
-    );
+    assert!(matches!(opened, Err(OrderError::Link(LinkError::Protocol(_)))), "{opened:?}");
     let fake = FakeRedis::start(|_, _, _| Deed::Say("+OK\r\n".to_owned()));
     let opened = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await;
-    assert!(
-        matches!(opened, Err(OrderError::Link(LinkError::Protocol(_)))),
-        "{opened:?}"
-    );
+    assert!(matches!(opened, Err(OrderError::Link(LinkError::Protocol(_)))), "{opened:?}");
 }

@@ -88,12 +88,7 @@ impl StandaloneServer {
     }
 
     fn on(listeners: Vec<(Listener, ListenerMode)>, options: ServerOptions, queue_bytes_max: usize) -> Self {
-        let status = NodeStatus {
-            id: 1,
-            ready: true,
-            listen: "127.0.0.1:26379".to_owned(),
-            ..NodeStatus::default()
-        };
+        let status = NodeStatus { id: 1, ready: true, listen: "127.0.0.1:26379".to_owned(), ..NodeStatus::default() };
         let board = Arc::new(Board::new(status));
         let hub = Arc::new(EventHub::with_queue_limit(board.clone(), queue_bytes_max));
         let (write_sender, writes) = mpsc::unbounded_channel();
@@ -110,13 +105,7 @@ impl StandaloneServer {
             tasks: Tasks::default(),
             options,
         });
-        Self {
-            board,
-            hub,
-            server: server.unwrap(),
-            writes,
-            peers,
-        }
+        Self { board, hub, server: server.unwrap(), writes, peers }
     }
 
     async fn connect(&self) -> Client {

@@ -21,18 +21,12 @@ pub(crate) struct Server {
 
 /// Whether redis-server is here. When not, says so, and fails where nothing may be skipped.
 pub(crate) fn redis_is_missing() -> bool {
-    let found = Command::new("redis-server")
-        .arg("--version")
-        .stdout(Stdio::null())
-        .status();
+    let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
     if found.is_ok() {
         return false;
     }
     println!("skipped: redis-server is not installed");
-    assert!(
-        std::env::var_os("CFGSERVER_TEST_ALL").is_none(),
-        "redis-server is not installed"
-    );
+    assert!(std::env::var_os("CFGSERVER_TEST_ALL").is_none(), "redis-server is not installed");
     true
 }
 
@@ -73,11 +67,7 @@ impl Server {
             options.join("\n")
         );
         fs::write(folder.path().join("redis.conf"), lines).unwrap();
-        Self {
-            address: Address::parse("127.0.0.1", &port.to_string()).unwrap(),
-            child: child(folder.path()),
-            folder,
-        }
+        Self { address: Address::parse("127.0.0.1", &port.to_string()).unwrap(), child: child(folder.path()), folder }
     }
 
     /// Waits for the first answer; false when the process ended.

@@ -119,11 +119,7 @@ impl PeerSelfReport {
     /// Merges in a newer report: keeps the higher term and index, and takes all other fields from
     /// `other`.
     pub(super) fn merge(self, other: Self) -> Self {
-        Self {
-            term: self.term.max(other.term),
-            index: self.index.max(other.index),
-            ..other
-        }
+        Self { term: self.term.max(other.term), index: self.index.max(other.index), ..other }
     }
 }
 
@@ -149,14 +145,8 @@ impl ConsensusCore {
     /// that peer.
     pub(super) fn handle_ping(&self, from: NodeId, acknowledged: PeerSelfReport) -> PeerPingReply {
         let metrics = self.metrics();
-        let confirmed = PeerSelfReport {
-            index: confirmed_to(&metrics, from),
-            ..acknowledged
-        };
-        PeerPingReply {
-            own: self.self_report(),
-            yours: self.record_peer_report(from, acknowledged.merge(confirmed)),
-        }
+        let confirmed = PeerSelfReport { index: confirmed_to(&metrics, from), ..acknowledged };
+        PeerPingReply { own: self.self_report(), yours: self.record_peer_report(from, acknowledged.merge(confirmed)) }
     }
 
     /// Records a peer's report and returns the highest progress known of it. Warns if its
@@ -186,10 +176,7 @@ impl ConsensusCore {
 
     /// Fails this node if a peer remembers more of its log or votes than it has now.
     pub(super) fn check_stale_data_dir(&self, peer: NodeId, remembered: PeerSelfReport) {
-        let (term, end) = (
-            self.durable.term.load(Ordering::SeqCst),
-            self.durable.end.load(Ordering::SeqCst),
-        );
+        let (term, end) = (self.durable.term.load(Ordering::SeqCst), self.durable.end.load(Ordering::SeqCst));
         let forgot = remembered.term > term || remembered.index > end;
         if forgot && !defects::is_on(Mutation::OlderCopyServes) {
             self.fail(NodeFailure::Refused(format!(
@@ -207,13 +194,7 @@ impl ConsensusCore {
     /// reported its level.
     pub(super) fn common_level(&self, metrics: &Metrics) -> Option<u32> {
         let members = metrics.membership_config.nodes().map(|(id, _)| *id);
-        let levels = members.map(|id| {
-            if id == self.me {
-                Some(LEVEL)
-            } else {
-                self.contacts.level(id)
-            }
-        });
+        let levels = members.map(|id| if id == self.me { Some(LEVEL) } else { self.contacts.level(id) });
         levels.min().flatten()
     }
 }

@@ -72,11 +72,7 @@ pub(super) struct PendingPreVote<'a> {
 /// round-trip setting `before`. If the setting was shortened, leaders rely on the longer lease
 /// until they learn of the change.
 pub(super) fn restart_vote_delay(before: RoundTrip, now: RoundTrip) -> Duration {
-    if before > now {
-        before.scale(ROUND_TRIP_PROPAGATION) + lease(before)
-    } else {
-        lease(now)
-    }
+    if before > now { before.scale(ROUND_TRIP_PROPAGATION) + lease(before) } else { lease(now) }
 }
 
 impl Elections {

@@ -69,18 +69,10 @@ impl ApplyFeed {
     pub(super) fn start(sink: Arc<dyn ApplySink>, state: State, applied: u64, now: Instant) -> Self {
         let state = Arc::new(state);
         sink.replaced(Arc::default(), state.clone());
-        let collecting = StartupCatchUp {
-            before: state.clone(),
-            target: None,
-            heard: now,
-        };
+        let collecting = StartupCatchUp { before: state.clone(), target: None, heard: now };
         Self {
             sink,
-            gate: Mutex::new(ApplyFeedState {
-                state,
-                applied,
-                collecting: Some(collecting),
-            }),
+            gate: Mutex::new(ApplyFeedState { state, applied, collecting: Some(collecting) }),
             ready: AtomicBool::new(false),
             applied: watch::Sender::new(applied),
         }
@@ -216,12 +208,8 @@ mod tests {
 
     fn state() -> State {
         let mut state = State::default();
-        let command = Command::Found {
-            protected: false,
-            defaults: Default::default(),
-            level: 0,
-            cluster: ClusterId("c".into()),
-        };
+        let command =
+            Command::Found { protected: false, defaults: Default::default(), level: 0, cluster: ClusterId("c".into()) };
         let at = Timestamp(1);
         apply(&mut state, &Entry::new(command, at));
         state
@@ -233,10 +221,7 @@ mod tests {
         assert_eq!(*lock(&sink.0), (0, 1), "the state from disk");
         feed.applied(1, state(), Vec::new());
         feed.heard_from_leader(None, Instant(10));
-        assert!(
-            !feed.ready(),
-            "a leader without a commit of its own term does not count"
-        );
+        assert!(!feed.ready(), "a leader without a commit of its own term does not count");
         feed.heard_from_leader(Some(3), Instant(20));
         feed.heard_from_leader(Some(9), Instant(30));
         feed.applied(2, state(), Vec::new());

@@ -73,10 +73,7 @@ pub(super) struct ClusterAssignment {
 
 /// Queries a peer's bootstrap status over a new connection.
 pub(super) async fn probe(links: &Links, to: Option<NodeId>, address: &str) -> Result<BootstrapStatus, CallError> {
-    let answer = links
-        .one_off(to, address)
-        .call(Call::Probe, Vec::new(), PROBE_TIMEOUT)
-        .await?;
+    let answer = links.one_off(to, address).call(Call::Probe, Vec::new(), PROBE_TIMEOUT).await?;
     decode(&answer).map_err(|error| CallError::Failed(error.to_string()))
 }
 
@@ -159,15 +156,8 @@ impl ConsensusCore {
         if identity.cluster.as_ref().is_some_and(|other| *other != cluster) {
             return Err("this node belongs to another cluster".to_owned());
         }
-        let changed = NodeIdentity {
-            cluster: Some(cluster.clone()),
-            origin: Some(origin),
-            ..identity.clone()
-        };
-        changed
-            .save(self.store.as_ref())
-            .await
-            .map_err(|error| error.to_string())?;
+        let changed = NodeIdentity { cluster: Some(cluster.clone()), origin: Some(origin), ..identity.clone() };
+        changed.save(self.store.as_ref()).await.map_err(|error| error.to_string())?;
         *identity = changed;
         self.local.set_cluster(cluster);
         Ok(())
@@ -258,11 +248,7 @@ impl ConsensusCore {
             warn!(target: "cfgserver::raft", used = %defaults, "the bootstrap peers differ in initial-defaults");
         }
         *lock(&self.agreed_defaults) = defaults;
-        if lowest {
-            self.form(founders, nodes).await
-        } else {
-            Ok(())
-        }
+        if lowest { self.form(founders, nodes).await } else { Ok(()) }
     }
 
     /// Assigns the cluster id and initializes the membership, once all initial peers are reachable
@@ -274,18 +260,10 @@ impl ConsensusCore {
     ) -> Result<(), BootstrapBlocker> {
         let cluster = self.local.cluster().map_or_else(generate_cluster_id, Ok);
         let cluster = cluster.map_err(|error| BootstrapBlocker::Refused(error.to_string()))?;
-        self.set_cluster(cluster.clone(), MembershipOrigin::Founded)
-            .await
-            .map_err(BootstrapBlocker::Refused)?;
+        self.set_cluster(cluster.clone(), MembershipOrigin::Founded).await.map_err(BootstrapBlocker::Refused)?;
         for (id, address) in founders.iter().filter(|(id, _)| **id != self.me) {
-            let body = encode(&ClusterAssignment {
-                cluster: cluster.clone(),
-            });
-            let told = self
-                .links
-                .one_off(Some(*id), address)
-                .call(Call::Form, body, PROBE_TIMEOUT)
-                .await;
+            let body = encode(&ClusterAssignment { cluster: cluster.clone() });
+            let told = self.links.one_off(Some(*id), address).call(Call::Form, body, PROBE_TIMEOUT).await;
             if told.is_err() && defects::is_on(Mutation::EmptyNodeFounds) {
                 continue;
             }
@@ -336,11 +314,7 @@ mod tests {
     fn the_lowest_id_with_initial_defaults_decides_unless_a_peer_is_too_old() {
         let (none, usual) = (InitialDefaults::default(), InitialDefaults::recommended());
         let other: InitialDefaults = "down-after-milliseconds=700".parse().unwrap();
-        let mut wishes = BTreeMap::from([
-            (1, (LEVEL, none.clone())),
-            (2, (LEVEL, usual.clone())),
-            (3, (LEVEL, other)),
-        ]);
+        let mut wishes = BTreeMap::from([(1, (LEVEL, none.clone())), (2, (LEVEL, usual.clone())), (3, (LEVEL, other))]);
         assert_eq!(agreed_defaults(&wishes), usual);
         wishes.insert(1, (INITIAL_DEFAULTS_LEVEL, none.clone()));
         let known = "down-after-milliseconds=5000,refused-after-milliseconds=1000";

@@ -50,10 +50,7 @@ pub fn log_entry(bytes: &[u8]) {
 }
 
 fn reread(state: &State) -> State {
-    let pairs = state
-        .all_records()
-        .into_iter()
-        .filter_map(|record| Some((record.key, record.value?)));
+    let pairs = state.all_records().into_iter().filter_map(|record| Some((record.key, record.value?)));
     State::from_records(pairs).unwrap_or_default()
 }
 
@@ -68,10 +65,7 @@ pub fn state_records(bytes: &[u8]) {
     let Ok(mut state) = State::from_records(pairs) else {
         return;
     };
-    assert!(
-        count == 0 || state.all_records().len() == count,
-        "some records were lost"
-    );
+    assert!(count == 0 || state.all_records().len() == count, "some records were lost");
     assert_eq!(reread(&state), state);
     for entry in commands(&state) {
         apply(&mut state, &entry);
@@ -93,16 +87,9 @@ fn commands(state: &State) -> Vec<Entry> {
                 fork: None,
             };
             let primary = *candidate;
-            commands.push(Command::Adopt {
-                group: id,
-                on,
-                primary,
-                proof,
-            });
+            commands.push(Command::Adopt { group: id, on, primary, proof });
         }
-        commands.push(Command::Remove {
-            name: group.name.clone(),
-        });
+        commands.push(Command::Remove { name: group.name.clone() });
     }
     commands.into_iter().map(|command| Entry::new(command, at)).collect()
 }

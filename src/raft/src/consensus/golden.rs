@@ -51,17 +51,11 @@ fn cluster() -> ClusterId {
 }
 
 fn meta() -> SnapshotMeta {
-    SnapshotMeta {
-        last_log_id: Some(log_id(9)),
-        last_membership: StoredMembership::new(Some(log_id(2)), membership()),
-    }
+    SnapshotMeta { last_log_id: Some(log_id(9)), last_membership: StoredMembership::new(Some(log_id(2)), membership()) }
 }
 
 fn applied() -> AppliedRecord {
-    AppliedRecord {
-        last: Some(log_id(9)),
-        membership: meta().last_membership,
-    }
+    AppliedRecord { last: Some(log_id(9)), membership: meta().last_membership }
 }
 
 fn state_records(header: &StateHeader, group: &Group) -> Vec<(Bytes, Bytes)> {
@@ -75,10 +69,8 @@ fn state_records(header: &StateHeader, group: &Group) -> Vec<(Bytes, Bytes)> {
 
 #[test]
 fn what_is_kept_on_disk_keeps_its_bytes() {
-    let mut book = Book::new(
-        "raft-disk.txt",
-        "What Raft keeps in the data directory: a format byte, then MessagePack.",
-    );
+    let mut book =
+        Book::new("raft-disk.txt", "What Raft keeps in the data directory: a format byte, then MessagePack.");
     record(&mut book, "vote", &Vote::new_committed(7, 3));
     record(&mut book, "vote that is not granted yet", &Vote::new(8, 2));
     record(&mut book, "committed, and purged", &log_id(9));
@@ -92,17 +84,10 @@ fn what_is_kept_on_disk_keeps_its_bytes() {
         round_trip_ms: 0,
     };
     record(&mut book, "identity", &identity);
-    for (name, origin) in [
-        ("alone", MembershipOrigin::Alone),
-        ("adopted", MembershipOrigin::Adopted),
-    ] {
+    for (name, origin) in [("alone", MembershipOrigin::Alone), ("adopted", MembershipOrigin::Adopted)] {
         let (origin, cluster) = (Some(origin), None);
         let identity = identity.clone();
-        let other = NodeIdentity {
-            origin,
-            cluster,
-            ..identity
-        };
+        let other = NodeIdentity { origin, cluster, ..identity };
         record(&mut book, &format!("identity, {name}"), &other);
     }
     let data = Bytes::from(encode(&state_records(&header(), &group())));
@@ -125,10 +110,8 @@ fn every_setting_is_in_a_log_entry() {
 
 #[test]
 fn log_entries_keep_their_bytes() {
-    let mut book = Book::new(
-        "log-entries.txt",
-        "Entries of the log, on disk and between nodes: a format byte, then MessagePack.",
-    );
+    let mut book =
+        Book::new("log-entries.txt", "Entries of the log, on disk and between nodes: a format byte, then MessagePack.");
     record(&mut book, "blank", &entry(EntryPayload::Blank));
     record(&mut book, "membership", &entry(EntryPayload::Membership(membership())));
     for command in commands() {
@@ -148,10 +131,7 @@ fn log_entries_keep_their_bytes() {
 fn state_records_keep_their_bytes() {
     let mut book = Book::new("state.txt", "Records of the replicated state: MessagePack.");
     let promoting = promoting(group());
-    let sharing = StateHeader {
-        shared: shared(),
-        ..header()
-    };
+    let sharing = StateHeader { shared: shared(), ..header() };
     for (number, name, header, group) in [
         (0, "header", header(), group()),
         (1, "group", header(), group()),
@@ -160,37 +140,14 @@ fn state_records_keep_their_bytes() {
         (1, "group with later settings", header(), with_later_settings(group())),
         (1, "group whose failover is undone", header(), undoing(promoting)),
         (1, "group in maintenance", header(), in_maintenance(group())),
-        (
-            1,
-            "group whose members reported priorities",
-            header(),
-            with_priority(group()),
-        ),
-        (
-            1,
-            "group whose instances get another password",
-            header(),
-            with_other_password(group()),
-        ),
-        (
-            1,
-            "group that inherits settings",
-            header(),
-            fleet::with_own_settings(group()),
-        ),
-        (
-            1,
-            "group with confirmed writes",
-            header(),
-            with_confirmed_writes(group()),
-        ),
+        (1, "group whose members reported priorities", header(), with_priority(group())),
+        (1, "group whose instances get another password", header(), with_other_password(group())),
+        (1, "group that inherits settings", header(), fleet::with_own_settings(group())),
+        (1, "group with confirmed writes", header(), with_confirmed_writes(group())),
     ] {
         let records = state_records(&header, &group);
         let again = |bytes: &[u8]| {
-            let mut records: Vec<_> = records
-                .iter()
-                .map(|(key, value)| (key.to_vec(), value.to_vec()))
-                .collect();
+            let mut records: Vec<_> = records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
             records[number].1 = bytes.to_vec();
             let state = State::from_records(records).map_err(std::io::Error::other)?;
             Ok(state.all_records().swap_remove(number).value.unwrap())
@@ -204,10 +161,8 @@ fn state_records_keep_their_bytes() {
 
 #[test]
 fn what_raft_says_to_peers_keeps_its_bytes() {
-    let mut book = Book::new(
-        "raft-calls.txt",
-        "Bodies of the calls between the Raft cores of two nodes, and of the answers.",
-    );
+    let mut book =
+        Book::new("raft-calls.txt", "Bodies of the calls between the Raft cores of two nodes, and of the answers.");
     let append = AppendEntriesRequest::<TypeConfig> {
         vote: Vote::new_committed(7, 3),
         prev_log_id: Some(log_id(8)),
@@ -244,28 +199,15 @@ fn what_raft_says_to_peers_keeps_its_bytes() {
     record(&mut book, "RAFT.SNAPSHOT, last piece", &piece);
     let answer = SnapshotResponse::<TypeConfig>::new(Vote::new_committed(7, 3));
     record(&mut book, "answer to RAFT.SNAPSHOT", &answer);
-    let transfer = TransferBody {
-        from_leader: Vote::new_committed(7, 3),
-        to: 2,
-        last_log_id: Some(log_id(9)),
-    };
+    let transfer = TransferBody { from_leader: Vote::new_committed(7, 3), to: 2, last_log_id: Some(log_id(9)) };
     record(&mut book, "RAFT.TRANSFER", &transfer);
     let answers: [(&str, TransferLeaderResponse<TypeConfig>); 3] = [
         ("taken", Ok(())),
         (
             "vote changed",
-            Err(TransferLeaderError::VoteChanged {
-                expected: Vote::new_committed(7, 3),
-                actual: Vote::new(8, 2),
-            }),
+            Err(TransferLeaderError::VoteChanged { expected: Vote::new_committed(7, 3), actual: Vote::new(8, 2) }),
         ),
-        (
-            "log not flushed",
-            Err(TransferLeaderError::LogNotFlushed {
-                expected: Some(log_id(9)),
-                actual: None,
-            }),
-        ),
+        ("log not flushed", Err(TransferLeaderError::LogNotFlushed { expected: Some(log_id(9)), actual: None })),
     ];
     for (name, answer) in answers {
         record(&mut book, &format!("answer to RAFT.TRANSFER, {name}"), &answer);
@@ -293,12 +235,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         ),
         (
             "failover that accepts old data",
-            Write::FailoverWith {
-                name: name("orders"),
-                coordinated: false,
-                to: None,
-                old_data: true,
-            },
+            Write::FailoverWith { name: name("orders"), coordinated: false, to: None, old_data: true },
         ),
         (
             "monitor by name",
@@ -311,31 +248,11 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
                 configures: false,
             }),
         ),
-        (
-            "reset",
-            Write::Reset {
-                pattern: b"or*".to_vec(),
-            },
-        ),
-        (
-            "add node",
-            Write::Admin(AdminRequest::AddNode {
-                id: 4,
-                address: "10.0.0.4:26379".to_owned(),
-            }),
-        ),
+        ("reset", Write::Reset { pattern: b"or*".to_vec() }),
+        ("add node", Write::Admin(AdminRequest::AddNode { id: 4, address: "10.0.0.4:26379".to_owned() })),
         ("remove node", Write::Admin(AdminRequest::RemoveNode { id: 4 })),
-        (
-            "move node",
-            Write::Admin(AdminRequest::MoveNode {
-                id: 2,
-                address: "10.0.0.9:26379".to_owned(),
-            }),
-        ),
-        (
-            "transfer leader",
-            Write::Admin(AdminRequest::TransferLeader { to: Some(2) }),
-        ),
+        ("move node", Write::Admin(AdminRequest::MoveNode { id: 2, address: "10.0.0.9:26379".to_owned() })),
+        ("transfer leader", Write::Admin(AdminRequest::TransferLeader { to: Some(2) })),
         (
             "start",
             Write::Start {
@@ -352,20 +269,10 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         ),
         ("explain", Write::Explain { name: name("orders") }),
         ("apply a fleet file", Write::Fleet(Box::new(fleet::request()))),
-        (
-            "remove what was seen",
-            Write::RemoveSeen {
-                name: name("orders"),
-                seen: 11,
-            },
-        ),
+        ("remove what was seen", Write::RemoveSeen { name: name("orders"), seen: 11 }),
     ];
     for (name, write) in writes {
-        record(
-            &mut book,
-            &format!("RAFT.WRITE, {name}"),
-            &ForwardBody::new(write, Requester::default()),
-        );
+        record(&mut book, &format!("RAFT.WRITE, {name}"), &ForwardBody::new(write, Requester::default()));
     }
     let names = [
         "proxies seen",
@@ -377,40 +284,24 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
     ];
     for (name, request) in names.into_iter().zip(fleet::proxy_requests()) {
         let write = Write::Proxies(Box::new(request));
-        record(
-            &mut book,
-            &format!("RAFT.WRITE, {name}"),
-            &ForwardBody::new(write, Requester::default()),
-        );
+        record(&mut book, &format!("RAFT.WRITE, {name}"), &ForwardBody::new(write, Requester::default()));
     }
-    for (name, request) in ["drain", "planned work", "instances of a group"]
-        .into_iter()
-        .zip(planned::requests())
-    {
+    for (name, request) in ["drain", "planned work", "instances of a group"].into_iter().zip(planned::requests()) {
         let write = Write::Planned(Box::new(request));
         let body = ForwardBody::new(write, Requester::default());
         record(&mut book, &format!("RAFT.WRITE, {name}"), &body);
     }
     let planned = redis_clusters::requests().map(|(name, request)| (name, Write::Planned(Box::new(request))));
     let fleet = Write::Fleet(Box::new(redis_clusters::fleet_request()));
-    for (name, write) in planned
-        .into_iter()
-        .chain([("a fleet file with a Redis Cluster", fleet)])
-    {
+    for (name, write) in planned.into_iter().chain([("a fleet file with a Redis Cluster", fleet)]) {
         let body = ForwardBody::new(write, Requester::default());
         record(&mut book, &format!("RAFT.WRITE, {name}"), &body);
     }
-    let requester = Requester {
-        users: Some(12),
-        by: history::by(),
-    };
+    let requester = Requester { users: Some(12), by: history::by() };
     let write = Write::Failover { name: name("orders") };
     let body = ForwardBody::new(write, requester);
     record(&mut book, "RAFT.WRITE, for a client", &body);
-    for (name, query) in ["roll-out", "settings of instances"]
-        .into_iter()
-        .zip(rollout::queries())
-    {
+    for (name, query) in ["roll-out", "settings of instances"].into_iter().zip(rollout::queries()) {
         record(
             &mut book,
             &format!("RAFT.WRITE, {name}"),
@@ -422,14 +313,8 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         Ok(Forwarded { reply, index: 9 })
     };
     let rejected = |rejection| done(CommandOutcome::Rejected(rejection));
-    let accepted = Forwarded {
-        reply: WriteReply::Accepted,
-        index: 9,
-    };
-    let told = Forwarded {
-        reply: WriteReply::Told(vec!["group g: well".to_owned()]),
-        index: 9,
-    };
+    let accepted = Forwarded { reply: WriteReply::Accepted, index: 9 };
+    let told = Forwarded { reply: WriteReply::Told(vec!["group g: well".to_owned()]), index: 9 };
     let reasons = vec![("10.0.0.2:6379".to_owned(), "never synced".to_owned())];
     let answers: [(&str, Result<Forwarded, WriteError>); 21] = [
         ("accepted", Ok(accepted)),
@@ -438,10 +323,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         ("count", done(CommandOutcome::Count(3))),
         ("rejected, no such group", rejected(Rejection::NoSuchGroup)),
         ("rejected, duplicate name", rejected(Rejection::DuplicateName)),
-        (
-            "rejected, address taken",
-            rejected(Rejection::AddressTaken(name("orders"))),
-        ),
+        ("rejected, address taken", rejected(Rejection::AddressTaken(name("orders")))),
         ("rejected, moved", rejected(Rejection::Moved)),
         ("rejected, in progress", rejected(Rejection::InProgress)),
         ("rejected, no such failover", rejected(Rejection::NoSuchFailover)),
@@ -452,10 +334,7 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         ("no leader", Err(WriteError::NoLeader)),
         ("unknown", Err(WriteError::Unknown)),
         ("no good replica", Err(WriteError::NoGoodReplica(reasons))),
-        (
-            "no good primary",
-            Err(WriteError::NoGoodPrimary("not seen up".to_owned())),
-        ),
+        ("no good primary", Err(WriteError::NoGoodPrimary("not seen up".to_owned()))),
         ("in progress", Err(WriteError::InProgress)),
         ("no such group", Err(WriteError::NoSuchGroup)),
         ("refused", Err(WriteError::Refused("not now".to_owned()))),
@@ -484,10 +363,6 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         };
         record(&mut book, &format!("answer to RAFT.PROBE, waits for {name}"), &probed);
     }
-    record(
-        &mut book,
-        "RAFT.FORM and RAFT.ADOPT",
-        &ClusterAssignment { cluster: cluster() },
-    );
+    record(&mut book, "RAFT.FORM and RAFT.ADOPT", &ClusterAssignment { cluster: cluster() });
     book.close();
 }

@@ -164,10 +164,7 @@ impl RaftHandle {
 
     fn peers(&self, metrics: &Metrics) -> Vec<PeerStatus> {
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
-        others
-            .filter(|id| *id != self.core.me)
-            .map(|id| self.peer(id, metrics))
-            .collect()
+        others.filter(|id| *id != self.core.me).map(|id| self.peer(id, metrics)).collect()
     }
 
     fn peer(&self, id: NodeId, metrics: &Metrics) -> PeerStatus {

@@ -28,11 +28,7 @@ impl CommonLevelTracker {
     /// Returns the level to which the cluster should be raised now, if any.
     pub(super) fn level_to_raise(&self, header: &StateHeader, now: Instant) -> Option<u32> {
         let (common, since) = self.0?;
-        let wanted = if now.since(since) < ROLLBACK_WINDOW_MS {
-            common.min(header.founded)
-        } else {
-            common
-        };
+        let wanted = if now.since(since) < ROLLBACK_WINDOW_MS { common.min(header.founded) } else { common };
         (header.cluster.is_some() && wanted > header.level.max(1)).then_some(wanted)
     }
 }
@@ -44,35 +40,19 @@ mod tests {
     use super::*;
 
     fn header(founded: u32) -> StateHeader {
-        StateHeader {
-            cluster: Some(ClusterId("c".into())),
-            level: 1,
-            founded,
-            ..StateHeader::default()
-        }
+        StateHeader { cluster: Some(ClusterId("c".into())), level: 1, founded, ..StateHeader::default() }
     }
 
     #[test]
     fn a_cluster_that_this_version_founded_is_raised_at_once() {
         let mut understood = CommonLevelTracker::default();
         understood.observe(None, true, Instant(1));
-        assert_eq!(
-            understood.level_to_raise(&header(3), Instant(1)),
-            None,
-            "a node has not reported its level"
-        );
+        assert_eq!(understood.level_to_raise(&header(3), Instant(1)), None, "a node has not reported its level");
         understood.observe(Some(3), false, Instant(2));
         assert_eq!(understood.level_to_raise(&header(3), Instant(2)), Some(3));
-        assert_eq!(
-            understood.level_to_raise(&StateHeader { level: 3, ..header(3) }, Instant(2)),
-            None
-        );
+        assert_eq!(understood.level_to_raise(&StateHeader { level: 3, ..header(3) }, Instant(2)), None);
         understood.observe(Some(2), true, Instant(3));
-        assert_eq!(
-            understood.level_to_raise(&header(3), Instant(3)),
-            Some(2),
-            "one of the founders is older"
-        );
+        assert_eq!(understood.level_to_raise(&header(3), Instant(3)), Some(2), "one of the founders is older");
     }
 
     #[test]
@@ -83,17 +63,9 @@ mod tests {
         assert_eq!(understood.level_to_raise(&header(0), Instant(hour(2).0 - 1)), None);
         assert_eq!(understood.level_to_raise(&header(0), hour(2)), Some(3));
         understood.observe(Some(3), false, hour(2));
-        assert_eq!(
-            understood.level_to_raise(&header(0), hour(2)),
-            None,
-            "a silent node may be an older one soon"
-        );
+        assert_eq!(understood.level_to_raise(&header(0), hour(2)), None, "a silent node may be an older one soon");
         understood.observe(Some(2), true, hour(3));
         understood.observe(Some(3), true, hour(3));
-        assert_eq!(
-            understood.level_to_raise(&header(0), hour(3)),
-            None,
-            "a node of the earlier version was there"
-        );
+        assert_eq!(understood.level_to_raise(&header(0), hour(3)), None, "a node of the earlier version was there");
     }
 }

@@ -85,10 +85,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Some((index, bytes)) => Some(entry(index, &bytes)?.log_id()),
             None => None,
         };
-        Ok(LogState {
-            last_purged_log_id,
-            last_log_id: last.max(last_purged_log_id),
-        })
+        Ok(LogState { last_purged_log_id, last_log_id: last.max(last_purged_log_id) })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -97,11 +94,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         // Skip the sync if the vote only becomes committed: the vote for that candidate is already durable.
-        if self
-            .read_vote()
-            .await?
-            .is_some_and(|saved| saved.leader_id == vote.leader_id)
-        {
+        if self.read_vote().await?.is_some_and(|saved| saved.leader_id == vote.leader_id) {
             return self.store.put(MetaKey::Vote, encode(vote));
         }
         let writing = self.durable.begin_vote_write();
@@ -127,10 +120,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries
-            .into_iter()
-            .map(|entry| (entry.index(), encode(&entry)))
-            .collect();
+        let entries: Vec<_> = entries.into_iter().map(|entry| (entry.index(), encode(&entry))).collect();
         let last = entries.last().map(|(index, _)| *index);
         let durable = self.durable.clone();
         let done = move |result: io::Result<()>| {

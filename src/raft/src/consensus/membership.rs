@@ -166,8 +166,7 @@ impl ConsensusCore {
             }
             self.set_address(id, known.clone(), &address).await?;
         }
-        self.await_told(|state| state.nodes().get(&id).is_some_and(|node| node.address == address))
-            .await
+        self.await_told(|state| state.nodes().get(&id).is_some_and(|node| node.address == address)).await
     }
 
     async fn set_address(&self, id: NodeId, node: Node, address: &str) -> Result<(), WriteError> {
@@ -219,8 +218,7 @@ impl ConsensusCore {
 
     async fn await_voter(&self, id: NodeId) -> Result<WriteReply, WriteError> {
         let is_voter = |node: &Node| node.role == NodeRole::Voter;
-        self.await_told(|state| state.nodes().get(&id).is_some_and(is_voter))
-            .await
+        self.await_told(|state| state.nodes().get(&id).is_some_and(is_voter)).await
     }
 
     /// Completes a membership change that was left in joint consensus. A voter that was being
@@ -261,20 +259,12 @@ impl ConsensusCore {
     /// Verifies that the node at `address` is waiting to be added, and assigns it the cluster id.
     async fn take_in(&self, id: NodeId, address: &str) -> Result<Node, WriteError> {
         let at = |reason: &dyn std::fmt::Display| refused(format!("node {id} at {address}: {reason}"));
-        let probed = probe(&self.links, Some(id), address)
-            .await
-            .map_err(|error| at(&error))?;
+        let probed = probe(&self.links, Some(id), address).await.map_err(|error| at(&error))?;
         if probed.level.max(1) < self.feed.state().header().level {
-            return Err(at(
-                &"runs an older version that this cluster no longer supports: upgrade it first",
-            ));
+            return Err(at(&"runs an older version that this cluster no longer supports: upgrade it first"));
         }
         let cluster = self.local.cluster().ok_or(WriteError::NoLeader)?;
-        let node = Node {
-            address: address.to_owned(),
-            role: NodeRole::Learner,
-            ..probed.node
-        };
+        let node = Node { address: address.to_owned(), role: NodeRole::Learner, ..probed.node };
         if probed.initialised {
             // Accept a node whose addition an earlier leader began but lost. The node was never a member, so no leader
             // relies on its vote, and it can keep its log.
@@ -285,11 +275,7 @@ impl ConsensusCore {
             return Err(at(&"is not waiting to be added; start it with --join"));
         }
         let body = encode(&ClusterAssignment { cluster });
-        let told = self
-            .links
-            .one_off(Some(id), address)
-            .call(Call::Adopt, body, PROBE_TIMEOUT)
-            .await;
+        let told = self.links.one_off(Some(id), address).call(Call::Adopt, body, PROBE_TIMEOUT).await;
         told.map_err(|error| at(&error))?;
         Ok(node)
     }
@@ -318,8 +304,7 @@ impl ConsensusCore {
         } else {
             ChangeMembers::RemoveNodes(BTreeSet::from([id]))
         };
-        self.change(|| self.raft.change_membership(change.clone(), false))
-            .await?;
+        self.change(|| self.raft.change_membership(change.clone(), false)).await?;
         info!(target: "cfgserver::raft", node = id, "node removed");
         self.retire(id, &node.address).await;
         self.await_told(|state| !state.nodes().contains_key(&id)).await
@@ -339,9 +324,7 @@ impl ConsensusCore {
         };
         let enough = |metrics: &Metrics| silent(metrics).len() * 2 < rest.len();
         let over = |metrics: &Metrics| metrics.state != ServerState::Leader || enough(metrics);
-        _ = self
-            .await_metrics(self.round_trip.scale(REMAINING_VOTERS_TIMEOUT), over)
-            .await;
+        _ = self.await_metrics(self.round_trip.scale(REMAINING_VOTERS_TIMEOUT), over).await;
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
             return Err(WriteError::NoLeader);
@@ -355,11 +338,7 @@ impl ConsensusCore {
     /// Notifies a node that it was removed. If it is down, the next peer it connects to notifies
     /// it.
     async fn retire(&self, id: NodeId, address: &str) {
-        let told = self
-            .links
-            .one_off(Some(id), address)
-            .call(Call::Retire, Vec::new(), PROBE_TIMEOUT)
-            .await;
+        let told = self.links.one_off(Some(id), address).call(Call::Retire, Vec::new(), PROBE_TIMEOUT).await;
         if let Err(error) = told {
             info!(target: "cfgserver::raft", node = id, %error, "cannot notify the removed node");
         }
@@ -417,9 +396,7 @@ pub(super) fn is_joint(metrics: &Metrics) -> bool {
 }
 
 async fn within<T>(limit: Duration, change: impl Future<Output = T>) -> Result<T, WriteError> {
-    tokio::time::timeout(limit, change)
-        .await
-        .map_err(|_| WriteError::Unknown)
+    tokio::time::timeout(limit, change).await.map_err(|_| WriteError::Unknown)
 }
 
 /// Returns the index of the last entry that a follower is known to have.

@@ -56,9 +56,7 @@ impl ConsensusCore {
             self.tasks.spawn_on(name, self.runtime.handle(), task);
         }
         let core = self.clone();
-        let watching = self
-            .tasks
-            .until_stopped(async move { core.watch_apply_loop(pulse).await });
+        let watching = self.tasks.until_stopped(async move { core.watch_apply_loop(pulse).await });
         self.tasks.spawn_on("raft-pulse", self.runtime.handle(), watching);
     }
 
@@ -90,16 +88,12 @@ impl ConsensusCore {
         let own_term = |id: &super::types::LogId| id.leader_id.term == metrics.current_term;
         if leads {
             let committed = metrics.cluster_committed.filter(own_term);
-            self.feed
-                .heard_from_leader(committed.map(|id| id.index), self.clock.now());
+            self.feed.heard_from_leader(committed.map(|id| id.index), self.clock.now());
         }
         // Act as leader only once the feed has caught up: the leader's decisions use the published state.
         let knows = self.feed.ready() && metrics.last_applied.as_ref().is_some_and(own_term);
-        let leadership = Leadership {
-            leader: metrics.current_leader,
-            term: metrics.current_term,
-            is_leader: leads && knows,
-        };
+        let leadership =
+            Leadership { leader: metrics.current_leader, term: metrics.current_term, is_leader: leads && knows };
         let changed = self.leadership.send_if_modified(|current| {
             let changed = *current != leadership;
             *current = leadership;
@@ -115,11 +109,8 @@ impl ConsensusCore {
 
     fn note_members(&self, metrics: &Metrics) {
         let members = metrics.membership_config.nodes();
-        let incarnations = members
-            .map(|(id, node)| (*id, node.incarnation.clone()))
-            .collect::<BTreeMap<_, _>>();
-        self.local
-            .set_nodes(incarnations, self.feed.state().header().removed.clone());
+        let incarnations = members.map(|(id, node)| (*id, node.incarnation.clone())).collect::<BTreeMap<_, _>>();
+        self.local.set_nodes(incarnations, self.feed.state().header().removed.clone());
         let is_member = |id| metrics.membership_config.get_node(&id).is_some();
         self.links.retain_members(is_member);
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
@@ -216,12 +207,7 @@ impl ConsensusCore {
             None => lock(&self.agreed_defaults).clone(),
             Some(_) => InitialDefaults::default(),
         };
-        Some(Command::Found {
-            cluster,
-            level: LEVEL,
-            protected,
-            defaults,
-        })
+        Some(Command::Found { cluster, level: LEVEL, protected, defaults })
     }
 
     /// Beats the pulse while Raft's core answers, and no committed entry is waiting to be applied. The state machine

@@ -66,11 +66,7 @@ impl NetworkFactory {
     /// Creates a factory for clients over `links`. `pulse` supplies the age of the last majority
     /// acknowledgement, which each append carries.
     pub(super) fn new(links: Links, pulse: RaftMetricsCell, elections: Arc<Elections>) -> Self {
-        Self {
-            links,
-            pulse,
-            elections,
-        }
+        Self { links, pulse, elections }
     }
 
     fn client(&self, target: NodeId, node: &Node, purpose: LinkPurpose) -> Network {
@@ -170,12 +166,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let pipe = AppendPipeline {
-            network: self,
-            input: Some(input),
-            sent: VecDeque::new(),
-            broken: false,
-        };
+        let pipe = AppendPipeline { network: self, input: Some(input), sent: VecDeque::new(), broken: false };
         let answers = stream::unfold(Some(pipe), |pipe| async move {
             let mut pipe = pipe?;
             let item = pipe.next().await?;
@@ -210,13 +201,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             self.link(purpose).connect();
         }
         let _question = self.elections.track_pre_vote(self.target);
-        self.ask(
-            LinkPurpose::Election,
-            Call::PreVote,
-            &VoteBody::from(rpc),
-            QUICK_RPC_TIMEOUT,
-        )
-        .await
+        self.ask(LinkPurpose::Election, Call::PreVote, &VoteBody::from(rpc), QUICK_RPC_TIMEOUT).await
     }
 
     async fn full_snapshot(
@@ -243,8 +228,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             to: *request.to_node_id(),
             last_log_id: request.last_log_id().copied(),
         };
-        self.ask(LinkPurpose::Election, Call::Transfer, &body, QUICK_RPC_TIMEOUT)
-            .await
+        self.ask(LinkPurpose::Election, Call::Transfer, &body, QUICK_RPC_TIMEOUT).await
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -283,9 +267,8 @@ impl Network {
                 last,
                 digest: last.then(|| digest(&snapshot.meta, &snapshot.snapshot)),
             };
-            let answer: SnapshotResponse<TypeConfig> = self
-                .ask(LinkPurpose::Snapshot, Call::Snapshot, &piece, SNAPSHOT_CHUNK_TIMEOUT)
-                .await?;
+            let answer: SnapshotResponse<TypeConfig> =
+                self.ask(LinkPurpose::Snapshot, Call::Snapshot, &piece, SNAPSHOT_CHUNK_TIMEOUT).await?;
             if piece.last || answer.vote > vote {
                 return Ok(answer);
             }
@@ -361,9 +344,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> AppendPipeline<
 
     fn land(&mut self, answer: Result<Bytes, CallError>) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         let sent = self.sent.pop_front()?;
-        let reply = answer
-            .map_err(unreachable)
-            .and_then(|body| decode(&body).map_err(unreachable));
+        let reply = answer.map_err(unreachable).and_then(|body| decode(&body).map_err(unreachable));
         let response = reply.and_then(|reply| sent.range.result(reply).map_err(unreachable));
         self.broken = !matches!(&response, Ok(Ok(matched)) if *matched == sent.range.last);
         Some(response)
@@ -391,17 +372,11 @@ mod tests {
 
     #[test]
     fn an_append_with_and_without_the_majority_is_read_by_either_side() {
-        let id = LogId {
-            leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(7),
-            index: 9,
-        };
+        let id = LogId { leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(7), index: 9 };
         let request = || AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(7, 3),
             prev_log_id: None,
-            entries: vec![LogEntry {
-                log_id: id,
-                payload: EntryPayload::Blank,
-            }],
+            entries: vec![LogEntry { log_id: id, payload: EntryPayload::Blank }],
             leader_commit: Some(id),
         };
         let older: AppendBody = decode(&encode(&request())).unwrap();

@@ -141,10 +141,7 @@ mod tests {
             Setting::Mode(GroupMode::Observe),
             Setting::AuthPass("secret".to_owned().into()),
             Setting::DownAfterMs(700),
-            Setting::RenameCommand {
-                command: "config".into(),
-                to: "hidden".into(),
-            },
+            Setting::RenameCommand { command: "config".into(), to: "hidden".into() },
         ];
         run(&mut state, Command::Set { name: name(), settings });
         state.group_named("orders").unwrap().clone()
@@ -157,40 +154,22 @@ mod tests {
         lately.record_removal(name(), None, Instant(10));
         assert!(lately.was_removed(&name(), Instant(10)));
         assert!(lately.take_removal(&name(), Instant(20)));
-        assert!(
-            !lately.take_removal(&name(), Instant(21)),
-            "this node has removed it, too"
-        );
+        assert!(!lately.take_removal(&name(), Instant(21)), "this node has removed it, too");
         lately.record_removal(name(), None, Instant(30));
-        assert!(
-            !lately.take_removal(&name(), Instant(30 + SEQUENCE_MS)),
-            "that is long ago"
-        );
+        assert!(!lately.take_removal(&name(), Instant(30 + SEQUENCE_MS)), "that is long ago");
     }
 
     #[test]
     fn only_a_group_that_was_being_set_up_here_is_lost() {
         let mut lately = RecentGroupNames::default();
         lately.record_removal(name(), Some(group()), Instant(10));
-        assert_eq!(
-            lately.removed_during_setup(&name(), Instant(11)),
-            None,
-            "it was removed for good"
-        );
+        assert_eq!(lately.removed_during_setup(&name(), Instant(11)), None, "it was removed for good");
         lately.record_monitor(name(), Instant(20));
         lately.record_removal(name(), Some(group()), Instant(30));
         assert_eq!(lately.removed_during_setup(&name(), Instant(40)), Some(group()));
-        assert_eq!(
-            lately.removed_during_setup(&name(), Instant(20 + SEQUENCE_MS)),
-            None,
-            "long set up"
-        );
+        assert_eq!(lately.removed_during_setup(&name(), Instant(20 + SEQUENCE_MS)), None, "long set up");
         lately.take_removal(&name(), Instant(50));
-        assert_eq!(
-            lately.removed_during_setup(&name(), Instant(51)),
-            None,
-            "this node wants it gone"
-        );
+        assert_eq!(lately.removed_during_setup(&name(), Instant(51)), None, "this node wants it gone");
     }
 
     #[test]
@@ -216,10 +195,7 @@ mod tests {
         run(&mut state, Command::Remove { name: name() });
         run(&mut state, recreate_command(&before, &[]));
         let after = state.group_named("orders").unwrap();
-        assert_eq!(
-            (after.config.down_after_ms, after.config.refused_after_ms),
-            (30_000, 1_000)
-        );
+        assert_eq!((after.config.down_after_ms, after.config.refused_after_ms), (30_000, 1_000));
         assert_eq!(after.own.names, before.own.names);
     }
 
@@ -230,10 +206,7 @@ mod tests {
         run(&mut state, recreate_command(&before, &[Setting::ParallelSyncs(3)]));
         let after = state.group_named("orders").unwrap();
         assert_eq!(after.primary, before.primary);
-        let config = GroupConfig {
-            parallel_syncs: 3,
-            ..before.config.clone()
-        };
+        let config = GroupConfig { parallel_syncs: 3, ..before.config.clone() };
         assert_eq!(after.config, config);
     }
 }

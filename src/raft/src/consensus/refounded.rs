@@ -132,10 +132,7 @@ fn read(store: &dyn Store) -> io::Result<(NodeIdentity, SurvivorData)> {
 /// after `last`.
 fn write(store: &dyn Store, identity: &NodeIdentity, state: &State, last: Option<LogId>, node: Node) -> io::Result<()> {
     let saved: Option<Vote> = decode_some(store.get(MetaKey::Vote)?)?;
-    let terms = [
-        saved.map(|vote| vote.leader_id.term),
-        last.map(|last| last.leader_id.term),
-    ];
+    let terms = [saved.map(|vote| vote.leader_id.term), last.map(|last| last.leader_id.term)];
     let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
     // Leave the vote uncommitted: the node elects itself in the next term when it starts.
     let vote = Vote::new(term, identity.node_id);
@@ -149,10 +146,7 @@ fn write(store: &dyn Store, identity: &NodeIdentity, state: &State, last: Option
     let nodes = BTreeMap::from([(identity.node_id, node)]);
     let voters = vec![BTreeSet::from([identity.node_id])];
     let membership = Membership::new(voters, nodes).map_err(io::Error::other)?;
-    let applied = AppliedRecord {
-        last: Some(first),
-        membership: StoredMembership::new(Some(first), membership),
-    };
+    let applied = AppliedRecord { last: Some(first), membership: StoredMembership::new(Some(first), membership) };
     let snapshot = SnapshotRecord::of(state, &applied);
     let meta = vec![
         (MetaKey::Identity, encode(identity)),

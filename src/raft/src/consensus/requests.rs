@@ -96,12 +96,7 @@ impl<'a> RequestRow<'a> {
                 let handler = service(|leader, by| leader.failover(name.clone(), FailoverOptions::default(), by));
                 row(1, Normal, Forward, Allowed, handler)
             }
-            Write::FailoverWith {
-                name,
-                coordinated,
-                to,
-                old_data,
-            } => {
+            Write::FailoverWith { name, coordinated, to, old_data } => {
                 let options = FailoverOptions {
                     coordinated: *coordinated,
                     to: *to,

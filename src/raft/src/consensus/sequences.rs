@@ -128,9 +128,7 @@ impl ConsensusCore {
         }
         let index = *self.feed.watch_applied().borrow();
         let state = self.feed.state();
-        let is_newer = state
-            .group_named(name.as_str())
-            .is_some_and(|group| group.created > seen);
+        let is_newer = state.group_named(name.as_str()).is_some_and(|group| group.created > seen);
         if is_newer {
             let reply = done(state.revision());
             return Ok(Forwarded { reply, index });
@@ -175,10 +173,7 @@ impl ConsensusCore {
     ) -> Result<WriteReply, WriteError> {
         let until = self.clock.now().plus(self.write_timeout.as_millis() as u64);
         loop {
-            let command = Command::Set {
-                name: name.clone(),
-                settings: settings.to_vec(),
-            };
+            let command = Command::Set { name: name.clone(), settings: settings.to_vec() };
             let reply = self.write(Write::Command(command), requester.clone()).await?;
             let now = self.clock.now();
             if !is_missing(&reply) || now >= until || !lock(&self.recent_names).was_removed(name, now) {
@@ -190,9 +185,7 @@ impl ConsensusCore {
             let Some(lost) = lock(&self.recent_names).removed_during_setup(name, self.clock.now()) else {
                 return Ok(reply);
             };
-            let back = self
-                .write(Write::Command(recreate_command(&lost, settings)), requester.clone())
-                .await?;
+            let back = self.write(Write::Command(recreate_command(&lost, settings)), requester.clone()).await?;
             if back.is_done() {
                 return Ok(back);
             }

@@ -253,19 +253,13 @@ impl ConsensusCore {
         let Some(applied) = metrics.last_applied.filter(|_| leads) else {
             return Ok(None);
         };
-        let ids = request
-            .prev_log_id
-            .into_iter()
-            .chain(request.entries.iter().map(RaftEntry::log_id));
+        let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(RaftEntry::log_id));
         for id in ids.take_while(|id| id.index <= applied.index) {
             let own = if id.index == applied.index {
                 Some(applied)
             } else {
                 let entry = self.store.read(id.index, id.index + 1, 1)?.pop();
-                entry
-                    .map(|(_, bytes)| decode::<LogEntry>(&bytes))
-                    .transpose()?
-                    .map(|entry| entry.log_id)
+                entry.map(|(_, bytes)| decode::<LogEntry>(&bytes)).transpose()?.map(|entry| entry.log_id)
             };
             // Entries that were compacted into a snapshot cannot be compared.
             if own.is_some_and(|own| own != id) {
@@ -281,8 +275,7 @@ impl ConsensusCore {
         let now = self.clock.now();
         self.contacts.heard_leader(now);
         let own = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
-        self.feed
-            .heard_from_leader(committed.filter(own).map(|id| id.index), now);
+        self.feed.heard_from_leader(committed.filter(own).map(|id| id.index), now);
     }
 
     async fn received(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, RpcErrorText> {

@@ -119,14 +119,7 @@ pub(super) struct Contact {
 
 impl Contact {
     fn new(now: Instant) -> Self {
-        Self {
-            known_since: now,
-            last_heard: None,
-            is_remote: false,
-            one_way: None,
-            missed: 0,
-            acknowledged: None,
-        }
+        Self { known_since: now, last_heard: None, is_remote: false, one_way: None, missed: 0, acknowledged: None }
     }
 }
 
@@ -362,19 +355,12 @@ pub(super) fn nodes_of(metrics: &Metrics) -> BTreeMap<NodeId, Node> {
     let membership = &metrics.membership_config;
     let voters: Vec<NodeId> = membership.voter_ids().collect();
     let role = |id| {
-        if voters.contains(&id) {
-            NodeRole::Voter
-        } else {
-            NodeRole::Learner
-        }
+        if voters.contains(&id) { NodeRole::Voter } else { NodeRole::Learner }
     };
     membership
         .nodes()
         .map(|(id, node)| {
-            let node = Node {
-                role: role(*id),
-                ..node.clone()
-            };
+            let node = Node { role: role(*id), ..node.clone() };
             (*id, node)
         })
         .collect()

@@ -134,12 +134,7 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         clock: options.clock,
         before: Mutex::default(),
     };
-    let feed = Arc::new(ApplyFeed::start(
-        Arc::new(noting),
-        loaded.state.clone(),
-        loaded.index(),
-        now,
-    ));
+    let feed = Arc::new(ApplyFeed::start(Arc::new(noting), loaded.state.clone(), loaded.index(), now));
     let round_trip = options.tuning.round_trip;
     let has_promised = options.store.get(MetaKey::Vote)?.is_some() && members.len() > 1;
     let bound = has_promised.then(|| restart_vote_delay(identity.round_trip(), round_trip));
@@ -199,9 +194,7 @@ fn read_formation(options: &StartOptions) -> Result<(ClusterJoinMode, String), S
             Ok((ClusterJoinMode::Join, advertise))
         }
         RaftBootstrap::Peers(peers) => {
-            let own = peers
-                .get(&options.node_id)
-                .ok_or(StartError::NotAPeer(options.node_id))?;
+            let own = peers.get(&options.node_id).ok_or(StartError::NotAPeer(options.node_id))?;
             if peers.len() == 1 {
                 return Ok((ClusterJoinMode::Alone, own.clone()));
             }
@@ -247,10 +240,7 @@ async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError
                 NodeWarnings::STARTED_ALONE
             )))
         }
-        Some(identity) => Err(StartError::OtherNode {
-            found: identity.node_id,
-            asked: options.node_id,
-        }),
+        Some(identity) => Err(StartError::OtherNode { found: identity.node_id, asked: options.node_id }),
         None => {
             let identity =
                 NodeIdentity::generate(options.node_id, options.incarnation.clone())?.with_round_trip(round_trip);

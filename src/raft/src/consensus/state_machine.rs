@@ -108,12 +108,7 @@ impl StateMachine {
         self.applied.last = Some(entry.log_id);
         let (index, term) = (entry.log_id.index, entry.log_id.leader_id.term);
         let witness = |command, state| {
-            self.feed.entry(AppliedEntry {
-                index,
-                term,
-                command,
-                state,
-            });
+            self.feed.entry(AppliedEntry { index, term, command, state });
         };
         match entry.payload {
             EntryPayload::Blank => {
@@ -130,10 +125,7 @@ impl StateMachine {
                 witness(Some((&command, &applied)), &self.state);
                 batch.events.extend(applied.events);
                 batch.touched.merge(applied.touched);
-                WriteReply::Outcome {
-                    outcome: applied.outcome,
-                    revision: self.state.revision(),
-                }
+                WriteReply::Outcome { outcome: applied.outcome, revision: self.state.revision() }
             }
         }
     }
@@ -186,18 +178,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         let (state, records) = unpack(&data)?;
-        let applied = AppliedRecord {
-            last: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-        };
-        let snapshot = SnapshotRecord {
-            meta: meta.clone(),
-            data,
-        };
-        let kept = vec![
-            (MetaKey::Applied, encode(&applied)),
-            (MetaKey::Snapshot, encode(&snapshot)),
-        ];
+        let applied = AppliedRecord { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        let snapshot = SnapshotRecord { meta: meta.clone(), data };
+        let kept = vec![(MetaKey::Applied, encode(&applied)), (MetaKey::Snapshot, encode(&snapshot))];
         let records: Vec<StateRecord> = records.into_iter().map(record).collect();
         let mut current = self.snapshot.lock();
         self.store.replace_state(&records, kept)?;
@@ -225,10 +208,7 @@ fn unpack(data: &[u8]) -> io::Result<(State, Vec<(Bytes, Bytes)>)> {
 }
 
 fn record((key, value): (Bytes, Bytes)) -> StateRecord {
-    StateRecord {
-        key: key.to_vec(),
-        value: Some(value.to_vec()),
-    }
+    StateRecord { key: key.to_vec(), value: Some(value.to_vec()) }
 }
 
 /// The latest snapshot. Its lock orders the writes of [`MetaKey::Snapshot`].
@@ -244,19 +224,13 @@ impl SnapshotRecord {
     /// Builds the snapshot of a state at its applied position.
     pub(super) fn of(state: &State, applied: &AppliedRecord) -> Self {
         Self {
-            meta: SnapshotMeta {
-                last_log_id: applied.last,
-                last_membership: applied.membership.clone(),
-            },
+            meta: SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership.clone() },
             data: encode(&state.key_values()).into(),
         }
     }
 
     fn into_snapshot(self) -> Snapshot {
-        Snapshot {
-            meta: self.meta,
-            snapshot: self.data,
-        }
+        Snapshot { meta: self.meta, snapshot: self.data }
     }
 }
 
@@ -277,10 +251,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
         let snapshot = record.into_snapshot();
         let durable = {
             let mut current = self.current.lock();
-            if current
-                .as_ref()
-                .is_some_and(|newer| newer.meta.last_log_id > snapshot.meta.last_log_id)
-            {
+            if current.as_ref().is_some_and(|newer| newer.meta.last_log_id > snapshot.meta.last_log_id) {
                 return Ok(snapshot);
             }
             let durable = put_durable(self.store.as_ref(), MetaKey::Snapshot, bytes)?;

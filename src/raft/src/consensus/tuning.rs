@@ -36,12 +36,7 @@ pub struct Tuning {
 
 impl Default for Tuning {
     fn default() -> Self {
-        Self {
-            round_trip: RoundTrip::default(),
-            write_ms: 5_000,
-            snapshot_every: 20_000,
-            keep_entries: 10_000,
-        }
+        Self { round_trip: RoundTrip::default(), write_ms: 5_000, snapshot_every: 20_000, keep_entries: 10_000 }
     }
 }
 
@@ -83,12 +78,7 @@ mod tests {
     fn a_lease_outlasts_two_round_trips_and_a_heartbeat() {
         for ms in [200, 300, 800] {
             let round_trip = RoundTrip::from_ms(ms);
-            let config = Tuning {
-                round_trip,
-                ..Tuning::default()
-            }
-            .config()
-            .unwrap();
+            let config = Tuning { round_trip, ..Tuning::default() }.config().unwrap();
             let lease_ms = lease(round_trip).as_millis() as u64;
             assert_eq!(config.election_timeout_max, lease_ms);
             assert!(lease_ms > 2 * ms + config.heartbeat_interval);

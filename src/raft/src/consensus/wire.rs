@@ -79,10 +79,7 @@ pub(super) struct AppendedRange {
 
 impl AppendedRange {
     pub(super) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
-        Self {
-            prev: request.prev_log_id,
-            last: request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id),
-        }
+        Self { prev: request.prev_log_id, last: request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id) }
     }
 
     /// Converts the reply to this append into openraft's result.
@@ -90,10 +87,9 @@ impl AppendedRange {
         Ok(match reply {
             AppendReply::Success => Ok(self.last),
             AppendReply::PartialSuccess(matched) => Ok(matched),
-            AppendReply::Conflict => Err(AppendError::Conflict {
-                log_id: self.prev.ok_or("a conflict before the first entry")?,
-                hint: None,
-            }),
+            AppendReply::Conflict => {
+                Err(AppendError::Conflict { log_id: self.prev.ok_or("a conflict before the first entry")?, hint: None })
+            }
             AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
         })
     }
@@ -167,11 +163,7 @@ mod tests {
     #[test]
     fn a_transfer_ends_only_the_lease_of_the_leader_that_asked_for_it() {
         let asking_leader = |leadership_transfer, own| {
-            let body = VoteBody {
-                vote: Vote::new(8, 2),
-                last_log_id: None,
-                leadership_transfer,
-            };
+            let body = VoteBody { vote: Vote::new(8, 2), last_log_id: None, leadership_transfer };
             body.into_request(own).leadership_transfer_from
         };
         let leader = Vote::new_committed(7, 1);

@@ -69,10 +69,7 @@ impl ConsensusCore {
             done = self.holds_already(repeated) => return Ok(done),
         };
         match written {
-            Ok(Ok(response)) => Ok(Forwarded {
-                index: response.log_id.index,
-                reply: response.data,
-            }),
+            Ok(Ok(response)) => Ok(Forwarded { index: response.log_id.index, reply: response.data }),
             Ok(Err(error)) => Err(write_error(error)),
             Err(_) => Err(WriteError::Unknown),
         }
@@ -159,10 +156,7 @@ impl ConsensusCore {
             Handler::Admin(request) => self.administer(request.clone(), by).await?,
             Handler::Service(call) => call(leader_api()?.as_ref(), by).await?,
         };
-        Ok(Forwarded {
-            reply,
-            index: *self.feed.watch_applied().borrow(),
-        })
+        Ok(Forwarded { reply, index: *self.feed.watch_applied().borrow() })
     }
 
     /// Rejects a write that was authorized against stale ACL users: the authorizing node may have
@@ -212,9 +206,7 @@ impl ConsensusCore {
         loop {
             let leadership = *self.leadership.borrow();
             // Ignore a silent leader: Raft reports it until the next election, and a forwarded write would hang.
-            let leader = leadership
-                .leader
-                .filter(|leader| *leader == self.me || self.hears_leader());
+            let leader = leadership.leader.filter(|leader| *leader == self.me || self.hears_leader());
             if leader.is_some() {
                 led_at = self.clock.now();
             }

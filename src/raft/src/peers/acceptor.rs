@@ -70,18 +70,12 @@ impl Acceptor {
         runtime: runtime::Handle,
         tasks: Tasks,
     ) -> Self {
-        Self {
-            local,
-            service,
-            runtime,
-            tasks,
-        }
+        Self { local, service, runtime, tasks }
     }
 
     /// Whether a request of this name is from another node.
     pub fn is_peer_request(name: &[u8]) -> bool {
-        name.get(..5)
-            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"RAFT."))
+        name.get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"RAFT."))
     }
 
     /// Serves a connection whose `first` request is from a peer. `buffered` holds the bytes read
@@ -128,9 +122,7 @@ impl InboundPeerConnection {
     async fn serve(mut self, first: Vec<Bytes>) -> io::Result<()> {
         let mut stream = self.stream.attach()?;
         if !first.first().is_some_and(|name| name.eq_ignore_ascii_case(HELLO)) {
-            stream
-                .write_all(b"-ERR RAFT requests need a RAFT.HELLO first\r\n")
-                .await?;
+            stream.write_all(b"-ERR RAFT requests need a RAFT.HELLO first\r\n").await?;
             return stream.flush().await;
         }
         let greeting = handshake::answer(&mut stream, &mut self.input, &self.local, &first);
@@ -202,9 +194,7 @@ async fn begin(
     let Ok([name, number, body]) = <[Bytes; 3]>::try_from(request) else {
         return Err(invalid("a peer request must have a name, a number and a body"));
     };
-    let number = std::str::from_utf8(&number)
-        .ok()
-        .and_then(|digits| digits.parse::<u64>().ok());
+    let number = std::str::from_utf8(&number).ok().and_then(|digits| digits.parse::<u64>().ok());
     let number = number.ok_or_else(|| invalid("a peer request must have a number"))?;
     let Some(call) = Call::parse(&name) else {
         put_answer(number, Err("ERR unknown peer request".to_owned()), out);
@@ -213,9 +203,7 @@ async fn begin(
     // Close the connection on a ping, so that a node that missed its removal learns of it in the next handshake. Its
     // other connections stay open, because they may carry the reply to the removal itself.
     if call == Call::Ping && local.is_removed(caller.id) {
-        return Err(io::Error::other(
-            HandshakeRefusal::Removed { id: caller.id }.to_string(),
-        ));
+        return Err(io::Error::other(HandshakeRefusal::Removed { id: caller.id }.to_string()));
     }
     let mut answer = service.call(caller, call, body);
     // Bypass tokio's cooperative budget: a request that is not polled here could be overtaken by the next one.
@@ -276,9 +264,7 @@ mod tests {
         encode_request(&[call.name().as_bytes(), b"1", b""], &mut out);
         stream.write_all(&out).await.unwrap();
         let mut replies = PeerReplyDecoder::authenticated();
-        handshake::read_answer(stream, &mut BytesMut::new(), &mut replies)
-            .await
-            .is_ok()
+        handshake::read_answer(stream, &mut BytesMut::new(), &mut replies).await.is_ok()
     }
 
     #[tokio::test]

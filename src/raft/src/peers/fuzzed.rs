@@ -13,12 +13,7 @@ use super::{Call, LocalPeerIdentity, Secret};
 const WAITING_MAX: usize = 16 << 10;
 
 fn local() -> LocalPeerIdentity {
-    let local = LocalPeerIdentity::new(
-        1,
-        "aa".to_owned(),
-        Some(Secret::new("secret")),
-        Some(ClusterId("c".into())),
-    );
+    let local = LocalPeerIdentity::new(1, "aa".to_owned(), Some(Secret::new("secret")), Some(ClusterId("c".into())));
     local.set_nodes([(2, "bb".to_owned())].into(), [9].into());
     local
 }

@@ -61,53 +61,30 @@ fn the_handshake_keeps_its_bytes() {
     let protocol = PROTOCOL.to_string();
     book.bytes("hello, framed", &request(&[HELLO, protocol.as_bytes(), &pack(&hello)]));
     book.record("hello", 0, &pack(&hello), |bytes| Ok(pack(&unpack::<Hello>(bytes)?)));
-    let stranger = Hello {
-        cluster: None,
-        to: None,
-        expected: None,
-        ..hello.clone()
-    };
-    book.record("hello of a node without a cluster", 0, &pack(&stranger), |bytes| {
-        Ok(pack(&unpack::<Hello>(bytes)?))
-    });
+    let stranger = Hello { cluster: None, to: None, expected: None, ..hello.clone() };
+    book.record("hello of a node without a cluster", 0, &pack(&stranger), |bytes| Ok(pack(&unpack::<Hello>(bytes)?)));
     book.bytes("welcome, framed", &reply(&Reply::Bulk(pack(&welcome).into())));
-    book.record("welcome", 0, &pack(&welcome), |bytes| {
-        Ok(pack(&unpack::<Welcome>(bytes)?))
-    });
-    let exchanging = Welcome {
-        more_proofs: vec![prove(b"former secret", "callee", &hello, &welcome).into()],
-        ..welcome.clone()
-    };
-    book.record("welcome with a second secret", 0, &pack(&exchanging), |bytes| {
-        Ok(pack(&unpack::<Welcome>(bytes)?))
-    });
+    book.record("welcome", 0, &pack(&welcome), |bytes| Ok(pack(&unpack::<Welcome>(bytes)?)));
+    let exchanging =
+        Welcome { more_proofs: vec![prove(b"former secret", "callee", &hello, &welcome).into()], ..welcome.clone() };
+    book.record("welcome with a second secret", 0, &pack(&exchanging), |bytes| Ok(pack(&unpack::<Welcome>(bytes)?)));
     book.bytes(
         "proof of the caller, framed",
         &request(&[PROOF, &prove(local.first_key(), "caller", &hello, &welcome)]),
     );
     let refusals = [
-        HandshakeRefusal::Protocol {
-            id: 2,
-            ours: 1,
-            theirs: 2,
-        },
+        HandshakeRefusal::Protocol { id: 2, ours: 1, theirs: 2 },
         HandshakeRefusal::Node { id: 2, asked: 3 },
         HandshakeRefusal::Secret,
         HandshakeRefusal::NotLoopback,
-        HandshakeRefusal::Cluster {
-            id: 2,
-            cluster: cluster(),
-        },
+        HandshakeRefusal::Cluster { id: 2, cluster: cluster() },
         HandshakeRefusal::Incarnation { id: 1 },
         HandshakeRefusal::Removed { id: 1 },
     ];
     for refusal in refusals {
         let name = format!("{refusal:?}");
         let name = name.split(' ').next().unwrap_or_default();
-        book.bytes(
-            &format!("refusal, {name}"),
-            &reply(&Reply::error(format!("{REFUSED}{refusal}"))),
-        );
+        book.bytes(&format!("refusal, {name}"), &reply(&Reply::error(format!("{REFUSED}{refusal}"))));
     }
     book.close();
 }

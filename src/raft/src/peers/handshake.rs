@@ -90,10 +90,7 @@ impl HandshakeRefusal {
 
     /// Whether the two nodes share the secret, but their data directories do not belong together.
     pub fn is_about_data(&self) -> bool {
-        matches!(
-            self,
-            Self::Incarnation { .. } | Self::Cluster { .. } | Self::RemoteData(_)
-        )
+        matches!(self, Self::Incarnation { .. } | Self::Cluster { .. } | Self::RemoteData(_))
     }
 
     /// Decodes the refusal of another node by its code, the word before the colon.
@@ -249,9 +246,7 @@ async fn greet(
     let mut out = BytesMut::new();
     put(&Reply::Bulk(pack(&welcome).into()), &mut out);
     stream.write_all(&out).await?;
-    let request = read_request(stream, buffer)
-        .await
-        .inspect_err(|_| local.change_first_key(key))?;
+    let request = read_request(stream, buffer).await.inspect_err(|_| local.change_first_key(key))?;
     let proof = match request.as_slice() {
         [name, proof] if name.eq_ignore_ascii_case(PROOF) => proof,
         _ => return Err(HandshakeRefusal::Secret.into()),
@@ -263,26 +258,16 @@ async fn greet(
     // Check only after the caller's proof: a refusal reveals more about this cluster than its id.
     check_hello(local, &hello)?;
     stream.write_all(b"+OK\r\n").await?;
-    Ok(AuthenticatedPeer {
-        from: hello.from,
-        in_cluster: hello.cluster.is_some(),
-    })
+    Ok(AuthenticatedPeer { from: hello.from, in_cluster: hello.cluster.is_some() })
 }
 
 pub(super) fn parse_hello(local: &LocalPeerIdentity, first: &[Bytes]) -> Result<Hello, HandshakeError> {
     let [_, protocol, body] = first else {
         return Err(HandshakeRefusal::Other("hello: expected a protocol version and a body".to_owned()).into());
     };
-    let protocol = std::str::from_utf8(protocol)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(0);
+    let protocol = std::str::from_utf8(protocol).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
     if protocol != PROTOCOL {
-        let refusal = HandshakeRefusal::Protocol {
-            id: local.id,
-            ours: PROTOCOL,
-            theirs: protocol,
-        };
+        let refusal = HandshakeRefusal::Protocol { id: local.id, ours: PROTOCOL, theirs: protocol };
         return Err(refusal.into());
     }
     unpack(body).map_err(|_| HandshakeRefusal::Other("hello: the body does not decode".to_owned()).into())
@@ -299,11 +284,7 @@ pub(super) fn check_hello(local: &LocalPeerIdentity, hello: &Hello) -> Result<()
     if known.is_some_and(|known| known != hello.incarnation) || hello.from == local.id {
         return Err(HandshakeRefusal::Incarnation { id: hello.from });
     }
-    if hello
-        .expected
-        .as_ref()
-        .is_some_and(|expected| *expected != local.incarnation)
-    {
+    if hello.expected.as_ref().is_some_and(|expected| *expected != local.incarnation) {
         return Err(HandshakeRefusal::Incarnation { id: local.id });
     }
     check_cluster(local.id, local.cluster().as_ref(), hello.cluster.as_ref())
@@ -312,10 +293,7 @@ pub(super) fn check_hello(local: &LocalPeerIdentity, hello: &Hello) -> Result<()
 /// Two nodes must belong to the same cluster, unless one of them belongs to none.
 fn check_cluster(id: NodeId, theirs: Option<&ClusterId>, ours: Option<&ClusterId>) -> Result<(), HandshakeRefusal> {
     match (theirs, ours) {
-        (Some(theirs), Some(ours)) if theirs != ours => Err(HandshakeRefusal::Cluster {
-            id,
-            cluster: theirs.clone(),
-        }),
+        (Some(theirs), Some(ours)) if theirs != ours => Err(HandshakeRefusal::Cluster { id, cluster: theirs.clone() }),
         _ => Ok(()),
     }
 }

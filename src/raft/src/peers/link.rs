@@ -140,11 +140,7 @@ impl Link {
         let running = parts.tasks.until_stopped(wire.run(inbox));
         parts.tasks.spawn_on("peer-link", &parts.runtime, running);
         let round_trip = parts.round_trip;
-        Self {
-            address,
-            jobs,
-            round_trip,
-        }
+        Self { address, jobs, round_trip }
     }
 
     /// Opens the connection, if it is closed, so that the next request does not have to wait for that. Sends no
@@ -152,11 +148,7 @@ impl Link {
     pub fn connect(&self) {
         let (answer, _) = oneshot::channel();
         // A request without a receiver opens the connection but is never sent. A full queue opens it anyway.
-        _ = self.jobs.try_send(QueuedPeerCall {
-            call: Call::Ping,
-            body: Vec::new(),
-            answer,
-        });
+        _ = self.jobs.try_send(QueuedPeerCall { call: Call::Ping, body: Vec::new(), answer });
     }
 
     /// Queues a request, and returns the future reply.
@@ -225,11 +217,7 @@ impl Drop for Redirect<'_> {
 
 impl Links {
     pub fn new(parts: LinkParts) -> Self {
-        Self {
-            parts,
-            open: Arc::default(),
-            redirects: Arc::default(),
-        }
+        Self { parts, open: Arc::default(), redirects: Arc::default() }
     }
 
     /// Returns the link to a peer, creating it if there is none or its address changed.
@@ -251,11 +239,7 @@ impl Links {
     pub fn redirect(&self, id: NodeId, address: &str) -> Redirect<'_> {
         let address: Arc<str> = address.into();
         lock(&self.redirects).insert(id, address.clone());
-        Redirect {
-            links: self,
-            id,
-            address,
-        }
+        Redirect { links: self, id, address }
     }
 
     /// Creates an unshared link, for example to a node that is not in the cluster yet.
@@ -555,9 +539,7 @@ mod tests {
             let mut stream = listener.accept().await.unwrap().0;
             let mut input = BytesMut::new();
             let hello = handshake::read_request(&mut stream, &mut input).await.unwrap();
-            handshake::answer(&mut stream, &mut input, &node(2), &hello)
-                .await
-                .unwrap();
+            handshake::answer(&mut stream, &mut input, &node(2), &hello).await.unwrap();
             stream
         };
         let (answer, mut stream) = tokio::join!(call, never_reads);

@@ -70,15 +70,7 @@ struct KnownPeers {
 impl LocalPeerIdentity {
     /// Creates the identity of a node that belongs to `cluster`, or to none yet.
     pub fn new(id: NodeId, incarnation: String, secret: Option<Secret>, cluster: Option<ClusterId>) -> Self {
-        Self {
-            id,
-            incarnation,
-            secret,
-            known: Mutex::new(KnownPeers {
-                cluster,
-                ..KnownPeers::default()
-            }),
-        }
+        Self { id, incarnation, secret, known: Mutex::new(KnownPeers { cluster, ..KnownPeers::default() }) }
     }
 
     pub fn cluster(&self) -> Option<ClusterId> {

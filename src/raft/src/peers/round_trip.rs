@@ -16,9 +16,7 @@ impl RoundTrip {
 
     /// Creates a round-trip time of `ms`, raised to the default if it is lower.
     pub fn from_ms(ms: u64) -> Self {
-        Self {
-            ms: ms.max(Self::DEFAULT_MS),
-        }
+        Self { ms: ms.max(Self::DEFAULT_MS) }
     }
 
     pub fn ms(self) -> u64 {
@@ -50,9 +48,6 @@ mod tests {
     fn times_grow_with_the_round_trip_and_never_shrink() {
         let stretched = [0, 200, 300, 800].map(|ms| RoundTrip::from_ms(ms).scale_ms(550));
         assert_eq!(stretched, [550, 550, 825, 2_200]);
-        assert_eq!(
-            RoundTrip::from_ms(400).scale(Duration::from_secs(1)),
-            Duration::from_secs(2)
-        );
+        assert_eq!(RoundTrip::from_ms(400).scale(Duration::from_secs(1)), Duration::from_secs(2));
     }
 }

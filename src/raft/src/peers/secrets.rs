@@ -62,9 +62,7 @@ async fn exchange(stream: &mut net::Stream, request: &[&[u8]]) -> Reply {
     let mut out = BytesMut::new();
     encode_request(request, &mut out);
     stream.write_all(&out).await.unwrap();
-    read_answer(stream, &mut BytesMut::new(), &mut PeerReplyDecoder::unauthenticated())
-        .await
-        .unwrap()
+    read_answer(stream, &mut BytesMut::new(), &mut PeerReplyDecoder::unauthenticated()).await.unwrap()
 }
 
 /// Whether a node accepts a caller of an earlier version, which has one secret, and reads one proof.
@@ -127,10 +125,7 @@ async fn nodes_connect_at_once_in_each_step_of_an_exchange_of_the_secret() {
 
 #[tokio::test]
 async fn an_earlier_version_connects_after_a_few_attempts_and_then_at_once() {
-    let both = node(
-        2,
-        Secret::new("basil").with_previous(Secret::new("sesame").with_raw_form(SAVED)),
-    );
+    let both = node(2, Secret::new("basil").with_previous(Secret::new("sesame").with_raw_form(SAVED)));
     for secret in [&b"sesame"[..], SAVED, b"basil"] {
         let mut attempts = 1;
         while !earlier_version_connects(secret, &both).await {

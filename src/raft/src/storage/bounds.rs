@@ -98,10 +98,7 @@ mod tests {
 
     #[test]
     fn only_a_log_that_was_never_written_accepts_any_first_index() {
-        assert_eq!(
-            LogBounds::default().append(&entries(4..6)).unwrap(),
-            LogBounds { start: 4, end: 6 }
-        );
+        assert_eq!(LogBounds::default().append(&entries(4..6)).unwrap(), LogBounds { start: 4, end: 6 });
         let emptied = LogBounds { start: 4, end: 4 };
         assert!(emptied.append(&entries(5..6)).is_err());
         assert!(emptied.append(&entries(4..6)).is_ok());

@@ -120,10 +120,7 @@ impl MemoryStore {
     }
 
     pub fn with_syncing(syncing: MemorySyncMode) -> Self {
-        Self {
-            syncing,
-            inner: Mutex::default(),
-        }
+        Self { syncing, inner: Mutex::default() }
     }
 
     /// Sets the disk space level that the store reports.
@@ -181,15 +178,8 @@ impl MemoryStore {
 
     /// Returns a store with the same sync mode and `content` as its durable data.
     fn with(&self, content: MemoryStoreContent) -> Self {
-        let inner = Inner {
-            written: content.clone(),
-            durable: content,
-            ..Inner::default()
-        };
-        Self {
-            syncing: self.syncing,
-            inner: Mutex::new(inner),
-        }
+        let inner = Inner { written: content.clone(), durable: content, ..Inner::default() };
+        Self { syncing: self.syncing, inner: Mutex::new(inner) }
     }
 
     /// Simulates a disk failure: every waiting callback and every later write fails.
@@ -279,11 +269,7 @@ impl Store for MemoryStore {
     fn truncate(&self, index: u64) -> io::Result<()> {
         self.write(None, |content| {
             let (bounds, removed) = content.bounds.truncate(index);
-            Ok(MemoryStoreWrite {
-                bounds: Some(bounds),
-                removed,
-                ..MemoryStoreWrite::default()
-            })
+            Ok(MemoryStoreWrite { bounds: Some(bounds), removed, ..MemoryStoreWrite::default() })
         })
     }
 
@@ -314,23 +300,12 @@ impl Store for MemoryStore {
     }
 
     fn write_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
-        self.write(None, |_| {
-            Ok(MemoryStoreWrite {
-                meta,
-                records: records.to_vec(),
-                ..MemoryStoreWrite::default()
-            })
-        })
+        self.write(None, |_| Ok(MemoryStoreWrite { meta, records: records.to_vec(), ..MemoryStoreWrite::default() }))
     }
 
     fn replace_state(&self, records: &[StateRecord], meta: Vec<(MetaKey, Vec<u8>)>) -> io::Result<()> {
         self.write(None, |_| {
-            Ok(MemoryStoreWrite {
-                meta,
-                wipe_state: true,
-                records: records.to_vec(),
-                ..MemoryStoreWrite::default()
-            })
+            Ok(MemoryStoreWrite { meta, wipe_state: true, records: records.to_vec(), ..MemoryStoreWrite::default() })
         })?;
         self.sync();
         Ok(())
@@ -349,10 +324,7 @@ impl Store for MemoryStore {
 
 impl MemoryStoreWrite {
     fn meta(key: MetaKey, value: Vec<u8>) -> Self {
-        Self {
-            meta: vec![(key, value)],
-            ..Self::default()
-        }
+        Self { meta: vec![(key, value)], ..Self::default() }
     }
 }
 
@@ -394,10 +366,7 @@ mod tests {
         assert_eq!(indexes(&after), [0]);
         assert_eq!(after.get(MetaKey::Vote).unwrap(), None);
         assert!(second.try_recv().is_err(), "a callback is not called after a crash");
-        assert!(
-            store.put(MetaKey::Vote, Vec::new()).is_err(),
-            "a crashed disk refuses writes"
-        );
+        assert!(store.put(MetaKey::Vote, Vec::new()).is_err(), "a crashed disk refuses writes");
         let third = append(&after, 1);
         after.sync();
         third.try_recv().unwrap().unwrap();
@@ -445,15 +414,10 @@ mod tests {
     fn a_replaced_state_is_durable_even_when_syncing_by_hand() {
         let store = MemoryStore::with_syncing(MemorySyncMode::Manual);
         let earlier = append(&store, 0);
-        store
-            .replace_state(&[], vec![(MetaKey::Applied, b"9".to_vec())])
-            .unwrap();
+        store.replace_state(&[], vec![(MetaKey::Applied, b"9".to_vec())]).unwrap();
         earlier.try_recv().unwrap().unwrap();
         let after = store.crash();
-        assert_eq!(
-            (indexes(&after), after.get(MetaKey::Applied).unwrap()),
-            (vec![0], Some(b"9".to_vec()))
-        );
+        assert_eq!((indexes(&after), after.get(MetaKey::Applied).unwrap()), (vec![0], Some(b"9".to_vec())));
     }
 
     #[test]

@@ -68,9 +68,7 @@ struct Disk {
 impl fmt::Debug for RocksStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let incarnation = &self.incarnation;
-        f.debug_struct("RocksStore")
-            .field("incarnation", incarnation)
-            .finish_non_exhaustive()
+        f.debug_struct("RocksStore").field("incarnation", incarnation).finish_non_exhaustive()
     }
 }
 
@@ -154,10 +152,7 @@ impl RocksStore {
 
     /// Queues a callback for the sync thread. The caller must hold the lock.
     fn when_durable(&self, done: OnDurable, written: io::Result<()>) -> io::Result<()> {
-        let refused = written
-            .as_ref()
-            .err()
-            .map(|error| io::Error::new(error.kind(), error.to_string()));
+        let refused = written.as_ref().err().map(|error| io::Error::new(error.kind(), error.to_string()));
         self.wal_sync.enqueue(done, refused);
         written
     }
@@ -237,15 +232,11 @@ impl Store for RocksStore {
         options.set_iterate_upper_bound(keys::entry(held.end));
         let first = keys::entry(held.start);
         let mode = IteratorMode::From(&first, Direction::Forward);
-        let entries = self
-            .disk
-            .db
-            .iterator_cf_opt(self.family(LOG)?, options, mode)
-            .map(|entry| {
-                let (key, value) = entry.map_err(|error| io_error(&error))?;
-                let index = keys::index(&key).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
-                Ok((index, value.into_vec()))
-            });
+        let entries = self.disk.db.iterator_cf_opt(self.family(LOG)?, options, mode).map(|entry| {
+            let (key, value) = entry.map_err(|error| io_error(&error))?;
+            let index = keys::index(&key).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
+            Ok((index, value.into_vec()))
+        });
         take_bytes(entries, bytes_max)
     }
 
@@ -374,9 +365,7 @@ impl RocksStore {
         }
         private::make_dir(dir).map_err(failed)?;
         let note = dir.join(UNFINISHED);
-        private::make_file(&note)
-            .and_then(|file| file.sync_all())
-            .map_err(failed)?;
+        private::make_file(&note).and_then(|file| file.sync_all()).map_err(failed)?;
         let filled = Self::open_any(dir, incarnation).and_then(|store| fill(&store).map_err(failed));
         if let Err(fault) = filled {
             if matches!(fault, OpenError::Foreign { .. }) {
@@ -385,9 +374,7 @@ impl RocksStore {
             }
             return Err(fault);
         }
-        fs::remove_file(&note)
-            .and_then(|()| marker::sync_dir(dir))
-            .map_err(failed)
+        fs::remove_file(&note).and_then(|()| marker::sync_dir(dir)).map_err(failed)
     }
 }
 

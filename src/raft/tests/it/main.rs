@@ -1,10 +1,6 @@
 //! Storage, and Raft among nodes in one process.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "these tests use real time, sockets and files"
-)]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "these tests use real time, sockets and files")]
 
 mod raft;
 mod store;

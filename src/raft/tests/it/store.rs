@@ -20,10 +20,7 @@ pub(crate) fn callback() -> (OnDurable, Receiver<io::Result<()>>) {
 pub(crate) fn durably(write: impl FnOnce(OnDurable) -> io::Result<()>) {
     let (done, heard) = callback();
     write(done).expect("the write is taken");
-    heard
-        .recv_timeout(PATIENCE)
-        .expect("the callback comes")
-        .expect("the write is durable");
+    heard.recv_timeout(PATIENCE).expect("the callback comes").expect("the write is durable");
 }
 
 /// The bytes of an entry; told apart by index and generation.
@@ -41,10 +38,7 @@ pub(crate) fn log(store: &dyn Store) -> Vec<(u64, Vec<u8>)> {
 }
 
 fn record(key: &[u8], value: Option<&[u8]>) -> StateRecord {
-    StateRecord {
-        key: key.to_vec(),
-        value: value.map(<[u8]>::to_vec),
-    }
+    StateRecord { key: key.to_vec(), value: value.map(<[u8]>::to_vec) }
 }
 
 fn pair(key: &[u8], value: &[u8]) -> (Vec<u8>, Vec<u8>) {
@@ -68,17 +62,10 @@ fn a_store_that_was_never_written_is_empty(store: &dyn Store) {
 
 fn a_hole_or_an_overlap_is_refused_and_changes_nothing(store: &dyn Store) {
     durably(|done| store.append(entries(0..5, 1), done));
-    for wrong in [
-        entries(6..7, 2),
-        entries(4..6, 2),
-        vec![(5, value(5, 2)), (7, value(7, 2))],
-    ] {
+    for wrong in [entries(6..7, 2), entries(4..6, 2), vec![(5, value(5, 2)), (7, value(7, 2))]] {
         let (done, heard) = callback();
         assert!(store.append(wrong, done).is_err());
-        assert!(
-            heard.recv_timeout(PATIENCE).unwrap().is_err(),
-            "the callback hears of it too"
-        );
+        assert!(heard.recv_timeout(PATIENCE).unwrap().is_err(), "the callback hears of it too");
     }
     assert_eq!(log(store), entries(0..5, 1));
     durably(|done| store.append(entries(5..6, 1), done));
@@ -103,10 +90,7 @@ fn reading_gives_what_is_there_of_a_range(store: &dyn Store) {
 fn reading_stops_at_the_byte_limit_but_gives_one(store: &dyn Store) {
     durably(|done| store.append((0..9).map(|index| (index, vec![0; 100])).collect(), done));
     let count = |bytes_max| store.read(2, 9, bytes_max).unwrap().len();
-    assert_eq!(
-        (count(0), count(100), count(299), count(300), count(10_000)),
-        (1, 1, 2, 3, 7)
-    );
+    assert_eq!((count(0), count(100), count(299), count(300), count(10_000)), (1, 1, 2, 3, 7));
 }
 
 fn truncated_indexes_are_written_again(store: &dyn Store) {
@@ -159,38 +143,19 @@ fn metadata_is_kept_by_key(store: &dyn Store) {
 }
 
 fn state_records_are_written_and_deleted_with_their_metadata(store: &dyn Store) {
-    let records = [
-        record(b"h", Some(b"header")),
-        record(b"g1", Some(b"one")),
-        record(b"g2", Some(b"two")),
-    ];
-    store
-        .write_state(&records, vec![(MetaKey::Applied, b"7".to_vec())])
-        .unwrap();
+    let records = [record(b"h", Some(b"header")), record(b"g1", Some(b"one")), record(b"g2", Some(b"two"))];
+    store.write_state(&records, vec![(MetaKey::Applied, b"7".to_vec())]).unwrap();
     let records = [record(b"g1", None), record(b"g2", Some(b"2")), record(b"g3", None)];
-    store
-        .write_state(&records, vec![(MetaKey::Applied, b"8".to_vec())])
-        .unwrap();
+    store.write_state(&records, vec![(MetaKey::Applied, b"8".to_vec())]).unwrap();
     assert_eq!(store.state().unwrap(), [pair(b"g2", b"2"), pair(b"h", b"header")]);
     assert_eq!(store.get(MetaKey::Applied).unwrap().as_deref(), Some(&b"8"[..]));
 }
 
 fn a_replaced_state_leaves_nothing_of_the_old_one(store: &dyn Store) {
-    let old = [
-        record(b"", Some(b"empty key")),
-        record(b"g1", Some(b"one")),
-        record(&[0xff; 12], Some(b"last")),
-    ];
-    store
-        .write_state(&old, vec![(MetaKey::Committed, b"kept".to_vec())])
-        .unwrap();
+    let old = [record(b"", Some(b"empty key")), record(b"g1", Some(b"one")), record(&[0xff; 12], Some(b"last"))];
+    store.write_state(&old, vec![(MetaKey::Committed, b"kept".to_vec())]).unwrap();
     let new = [record(b"g1", Some(b"new")), record(b"g9", Some(b"nine"))];
-    store
-        .replace_state(
-            &new,
-            vec![(MetaKey::Applied, b"9".to_vec()), (MetaKey::Snapshot, vec![7; 3 << 20])],
-        )
-        .unwrap();
+    store.replace_state(&new, vec![(MetaKey::Applied, b"9".to_vec()), (MetaKey::Snapshot, vec![7; 3 << 20])]).unwrap();
     assert_eq!(store.state().unwrap(), [pair(b"g1", b"new"), pair(b"g9", b"nine")]);
     assert_eq!(store.get(MetaKey::Snapshot).unwrap(), Some(vec![7; 3 << 20]));
     assert_eq!(store.get(MetaKey::Committed).unwrap().as_deref(), Some(&b"kept"[..]));
@@ -281,17 +246,11 @@ mod alike {
 
     #[derive(Clone, Debug)]
     enum Call {
-        Append {
-            skew: u64,
-            count: u64,
-        },
+        Append { skew: u64, count: u64 },
         Truncate(u64),
         Purge(u64),
         Put(MetaKey, u8),
-        State {
-            replace: bool,
-            records: Vec<(u8, Option<u8>)>,
-        },
+        State { replace: bool, records: Vec<(u8, Option<u8>)> },
         Reopen,
     }
 
@@ -339,12 +298,7 @@ mod alike {
         }
     }
 
-    type Seen = (
-        Vec<(u64, Vec<u8>)>,
-        Option<(u64, Vec<u8>)>,
-        Vec<Option<Vec<u8>>>,
-        Vec<(Vec<u8>, Vec<u8>)>,
-    );
+    type Seen = (Vec<(u64, Vec<u8>)>, Option<(u64, Vec<u8>)>, Vec<Option<Vec<u8>>>, Vec<(Vec<u8>, Vec<u8>)>);
 
     fn seen(store: &dyn Store) -> Seen {
         let meta = [MetaKey::Vote, MetaKey::Applied, MetaKey::Purged].map(|key| store.get(key).unwrap());

@@ -22,10 +22,7 @@ fn refusal(dir: &Path) -> OpenError {
     };
     let line = refusal.to_string();
     println!("{line}");
-    assert!(
-        !line.contains('\n') && line.contains(dir.to_str().unwrap()),
-        "not one clear line: {line:?}"
-    );
+    assert!(!line.contains('\n') && line.contains(dir.to_str().unwrap()), "not one clear line: {line:?}");
     refusal
 }
 
@@ -53,9 +50,7 @@ fn copy(from: &Path) -> TempDir {
 /// The files of the database whose names end so, in the order of their numbers.
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let names = fs::read_dir(dir.join("db")).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = names
-        .filter(|path| path.extension().is_some_and(|is| is == extension))
-        .collect();
+    let mut files: Vec<_> = names.filter(|path| path.extension().is_some_and(|is| is == extension)).collect();
     files.sort();
     files
 }
@@ -94,13 +89,8 @@ fn everything_written_is_there_after_a_clean_end() {
     durably(|done| store.append(entries(0..10, 1), done));
     store.truncate(8).unwrap();
     store.put(MetaKey::Vote, b"vote".to_vec()).unwrap();
-    let record = StateRecord {
-        key: b"h".to_vec(),
-        value: Some(b"header".to_vec()),
-    };
-    store
-        .write_state(&[record], vec![(MetaKey::Applied, b"7".to_vec())])
-        .unwrap();
+    let record = StateRecord { key: b"h".to_vec(), value: Some(b"header".to_vec()) };
+    store.write_state(&[record], vec![(MetaKey::Applied, b"7".to_vec())]).unwrap();
     drop(store);
 
     let store = RocksStore::open(&dir, "second").unwrap();
@@ -180,16 +170,9 @@ fn a_flipped_bit_in_the_middle_is_refused() {
         let damaged = copy(image.path());
         flip(&files(damaged.path(), "log").pop().unwrap(), position);
         assert!(matches!(refusal(damaged.path()), OpenError::Damaged { .. }));
-        assert!(
-            matches!(refusal(damaged.path()), OpenError::Damaged { .. }),
-            "a refusal changes nothing"
-        );
+        assert!(matches!(refusal(damaged.path()), OpenError::Damaged { .. }), "a refusal changes nothing");
     }
-    assert_eq!(
-        log(&open(image.path()).unwrap()).len(),
-        1000,
-        "the image itself is good"
-    );
+    assert_eq!(log(&open(image.path()).unwrap()).len(), 1000, "the image itself is good");
 }
 
 #[test]
@@ -219,10 +202,7 @@ fn an_older_log_that_the_manifest_does_not_know_is_verified_by_the_next_one() {
     let damaged = copy(image.path());
     cut(&files(damaged.path(), "log")[0], 1300);
     let refusal = refusal(damaged.path());
-    assert!(
-        refusal.to_string().contains("Mismatched last sequence number"),
-        "{refusal}"
-    );
+    assert!(refusal.to_string().contains("Mismatched last sequence number"), "{refusal}");
     assert_eq!(
         open(image.path()).unwrap().get(MetaKey::Vote).unwrap(),
         Some(b"vote".to_vec()),
@@ -249,10 +229,7 @@ fn a_missing_file_of_the_database_is_refused() {
             fs::remove_file(damaged.path().join("db").join(file.file_name().unwrap())).unwrap();
         }
         let refusal = refusal(damaged.path());
-        assert!(
-            matches!(refusal, OpenError::Missing { .. } | OpenError::Damaged { .. }),
-            "{files:?}: {refusal:?}"
-        );
+        assert!(matches!(refusal, OpenError::Missing { .. } | OpenError::Damaged { .. }), "{files:?}: {refusal:?}");
     }
     assert_eq!(
         open(image.path()).unwrap().get(MetaKey::Vote).unwrap(),
@@ -299,10 +276,7 @@ fn a_foreign_directory_is_refused_and_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     fs::remove_file(dir.path().join("CFGSERVER")).unwrap();
-    assert!(
-        matches!(refusal(dir.path()), OpenError::Foreign { .. }),
-        "a database without a marker, too"
-    );
+    assert!(matches!(refusal(dir.path()), OpenError::Foreign { .. }), "a database without a marker, too");
 }
 
 #[test]
@@ -333,18 +307,9 @@ fn an_interrupted_creation_is_finished() {
     let dir = tempfile::tempdir().unwrap();
     drop(RocksStore::open(dir.path(), "first").unwrap());
     let marker = fs::read_to_string(dir.path().join("CFGSERVER")).unwrap();
-    fs::write(
-        dir.path().join("CFGSERVER"),
-        marker.replace("stage ready", "stage creating"),
-    )
-    .unwrap();
+    fs::write(dir.path().join("CFGSERVER"), marker.replace("stage ready", "stage creating")).unwrap();
     // What is there in the order in which it is made.
-    for made in [
-        &[][..],
-        &["IDENTITY", "MANIFEST"],
-        &["IDENTITY", "MANIFEST", "CURRENT", ".sst"],
-        &[""],
-    ] {
+    for made in [&[][..], &["IDENTITY", "MANIFEST"], &["IDENTITY", "MANIFEST", "CURRENT", ".sst"], &[""]] {
         let interrupted = copy(dir.path());
         for entry in fs::read_dir(interrupted.path().join("db")).unwrap().map(Result::unwrap) {
             let name = entry.file_name().into_string().unwrap();

@@ -58,9 +58,7 @@ fn child(test: &str, dir: &Path, through: &[&str]) -> Child {
             command
         }
     };
-    command
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
-        .env(DIR, dir);
+    command.args(["--exact", test, "--nocapture", "--test-threads=1"]).env(DIR, dir);
     command.stdout(Stdio::piped()).spawn().unwrap()
 }
 
@@ -95,9 +93,7 @@ fn child_that_appends_until_it_is_killed() {
     let (heard, hearing) = channel();
     loop {
         for _ in 0..4 {
-            let entries: Vec<_> = (next..next + 1 + next % 3)
-                .map(|index| (index, padded(index)))
-                .collect();
+            let entries: Vec<_> = (next..next + 1 + next % 3).map(|index| (index, padded(index))).collect();
             next += entries.len() as u64;
             let (last, heard) = (next - 1, heard.clone());
             let done: OnDurable = Box::new(move |result| heard.send(result.map(|()| last)).unwrap());
@@ -105,18 +101,13 @@ fn child_that_appends_until_it_is_killed() {
         }
         let heard = heard.clone();
         let done: OnDurable = Box::new(move |result| heard.send(result.map(|()| next - 1)).unwrap());
-        store
-            .put_durable(MetaKey::Vote, next.to_be_bytes().to_vec(), done)
-            .unwrap();
+        store.put_durable(MetaKey::Vote, next.to_be_bytes().to_vec(), done).unwrap();
         for _ in 0..5 {
             let last: u64 = hearing.recv_timeout(Duration::from_secs(20)).unwrap().unwrap();
             say(&format!("durable {last}"));
         }
         let applied = (next - 1).to_be_bytes().to_vec();
-        let record = StateRecord {
-            key: b"h".to_vec(),
-            value: Some(applied.clone()),
-        };
+        let record = StateRecord { key: b"h".to_vec(), value: Some(applied.clone()) };
         store.write_state(&[record], vec![(MetaKey::Applied, applied)]).unwrap();
         if next.is_multiple_of(16) {
             store.purge(next - 10, (next - 10).to_be_bytes().to_vec()).unwrap();
@@ -182,9 +173,7 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
             // The last time long enough for memory to be written out and the log to change.
             let least = if round == ROUNDS - 1 { 400 } else { 1 };
             for _ in 0..least + chance.below(100) {
-                let number = durable
-                    .recv_timeout(Duration::from_secs(20))
-                    .expect("the child goes on");
+                let number = durable.recv_timeout(Duration::from_secs(20)).expect("the child goes on");
                 acknowledged = acknowledged.max(Some(number));
             }
             if round % 4 == 1 {
@@ -245,9 +234,6 @@ fn a_write_error_is_final_and_nothing_acknowledged_is_lost_by_it() {
     assert_eq!(durable.pop(), Some(999_999), "the child came to its end");
     let store = RocksStore::open(dir.path(), "fresh").unwrap();
     let last = store.last().unwrap().map(|(index, _)| index);
-    assert!(
-        last >= durable.iter().max().copied() && !durable.is_empty(),
-        "{durable:?} against {last:?}"
-    );
+    assert!(last >= durable.iter().max().copied() && !durable.is_empty(), "{durable:?} against {last:?}");
     assert_eq!(store.get(MetaKey::Vote).unwrap(), None);
 }

@@ -68,12 +68,7 @@ impl Damage {
             0 => chance.below(length),
             _ => length - 1 - chance.below(near),
         };
-        Self {
-            file: file.to_owned(),
-            kind,
-            offset: offset as usize,
-            bit: 1 << chance.below(8),
-        }
+        Self { file: file.to_owned(), kind, offset: offset as usize, bit: 1 << chance.below(8) }
     }
 
     /// Does it. `false` when the file is as it was.
@@ -202,11 +197,7 @@ fn print_table(outcomes: &BTreeMap<(String, Kind, Outcome), usize>) {
     println!("exact/refused: {kinds:?}");
     for file in files {
         let cells = kinds.map(|kind| {
-            let cell = format!(
-                "{}/{}",
-                count(file, kind, Outcome::Exact),
-                count(file, kind, Outcome::Refused)
-            );
+            let cell = format!("{}/{}", count(file, kind, Outcome::Exact), count(file, kind, Outcome::Refused));
             format!("{cell:>9}")
         });
         println!("{file:10}{}", cells.concat());
@@ -223,11 +214,7 @@ fn a_damaged_directory_is_recovered_exactly_or_refused() {
     let mut outcomes = BTreeMap::new();
     let mut wrong = Vec::new();
     for image in [&killed, &closed] {
-        assert_eq!(
-            outcome(image.copy().path(), image.content()),
-            Ok(Outcome::Exact),
-            "the image itself is good"
-        );
+        assert_eq!(outcome(image.copy().path(), image.content()), Ok(Outcome::Exact), "the image itself is good");
     }
     let tried: Vec<(Arc<Image>, Damage)> = (0..damages)
         .map(|turn| {
@@ -239,11 +226,7 @@ fn a_damaged_directory_is_recovered_exactly_or_refused() {
     for ((_, damage), result) in tried.iter().zip(try_all(&tried, &theirs)) {
         match result {
             None => {}
-            Some(Ok(outcome)) => {
-                *outcomes
-                    .entry((file_type(&damage.file), damage.kind, outcome))
-                    .or_default() += 1
-            }
+            Some(Ok(outcome)) => *outcomes.entry((file_type(&damage.file), damage.kind, outcome)).or_default() += 1,
             Some(Err(reason)) => wrong.push(format!("{damage}: {reason}")),
         }
     }
@@ -251,9 +234,7 @@ fn a_damaged_directory_is_recovered_exactly_or_refused() {
     assert!(wrong.is_empty(), "{} of {damages}:\n{}", wrong.len(), wrong.join("\n"));
     // The net is no sieve: of each kind of file that holds data something was refused.
     for file in ["*.log", "*.sst", "MANIFEST", "CURRENT", "CFGSERVER", "SYNCED"] {
-        let refused = outcomes
-            .keys()
-            .any(|(found, _, outcome)| found == file && *outcome == Outcome::Refused);
+        let refused = outcomes.keys().any(|(found, _, outcome)| found == file && *outcome == Outcome::Refused);
         assert!(refused || damages < DAMAGES_USUAL, "no damage of {file} was refused");
     }
 }
@@ -267,12 +248,7 @@ fn no_flipped_bit_in_what_was_synced_last_is_overlooked() {
     let length = killed.length(newest) as usize;
     for offset in (length - 120..length).step_by(3) {
         let dir = killed.copy();
-        let damage = Damage {
-            file: newest.clone(),
-            kind: Kind::Flip,
-            offset,
-            bit: 1 << (offset % 8),
-        };
+        let damage = Damage { file: newest.clone(), kind: Kind::Flip, offset, bit: 1 << (offset % 8) };
         assert!(damage.inflict(dir.path(), &killed));
         assert_eq!(outcome(dir.path(), killed.content()), Ok(Outcome::Refused), "{damage}");
     }
@@ -289,12 +265,7 @@ fn a_record_type_that_is_never_written_is_refused() {
             assert!(records.len() > 1, "{file}");
             tried.extend(records.into_iter().map(|offset| {
                 let (file, kind) = (file.clone(), Kind::Flip);
-                let damage = Damage {
-                    file,
-                    kind,
-                    offset: offset + 6,
-                    bit: 4,
-                };
+                let damage = Damage { file, kind, offset: offset + 6, bit: 4 };
                 (Arc::clone(&killed), damage)
             }));
         }
@@ -328,11 +299,7 @@ fn no_lost_end_of_what_was_synced_is_overlooked() {
         let dir = killed.copy();
         let file = OpenOptions::new().write(true).open(dir.path().join(newest)).unwrap();
         file.set_len(kept as u64).unwrap();
-        assert_eq!(
-            outcome(dir.path(), killed.content()),
-            Ok(Outcome::Refused),
-            "{kept} of {length}"
-        );
+        assert_eq!(outcome(dir.path(), killed.content()), Ok(Outcome::Refused), "{kept} of {length}");
     }
 }
 

@@ -44,13 +44,7 @@ impl ClusterPreflight<'_> {
     ) -> Timestamp {
         let until = self.input.log_time_in(RECOVERY_MS.max(10 * self.input.election_ms()));
         self.plan.loses_writes = !dead.is_empty();
-        self.work.recovery = Some(RedisClusterRecovery {
-            dead,
-            at,
-            until,
-            promoted_at: None,
-            heir,
-        });
+        self.work.recovery = Some(RedisClusterRecovery { dead, at, until, promoted_at: None, heir });
         until
     }
 
@@ -60,19 +54,13 @@ impl ClusterPreflight<'_> {
         let dead = BTreeSet::from_iter(picture.primary(shard).map(|(id, _)| id.clone()));
         let is_busy = input.cluster.work.recovery.is_some();
         let busy = is_busy.then(|| "a takeover is in progress: wait for it to finish".to_owned());
-        self.refuse(
-            [input.orders_blocker(), input.unresolved_name(), busy]
-                .into_iter()
-                .flatten(),
-        );
+        self.refuse([input.orders_blocker(), input.unresolved_name(), busy].into_iter().flatten());
         self.ask_witnesses(&dead);
         let heir = picture.is_primary(successor).then(|| successor.clone());
         let until = self.recover(dead, BTreeSet::new(), heir.clone());
         if heir.is_none() {
             let (to, spreads) = (successor.clone(), false);
-            self.work
-                .wishes
-                .insert(shard, DesiredShardPrimary { to, until, spreads });
+            self.work.wishes.insert(shard, DesiredShardPrimary { to, until, spreads });
         }
     }
 
@@ -82,20 +70,14 @@ impl ClusterPreflight<'_> {
         let own = recovery::followers(picture, shard).find(|(other, _)| *other == id);
         if !own.is_some_and(|(_, own)| recovery::has_data(picture, shard, own)) {
             let way = way_out(input, shard);
-            return self.refuse([format!(
-                "{address} is not responding or lacks the data of shard {shard}: {way}"
-            )]);
+            return self.refuse([format!("{address} is not responding or lacks the data of shard {shard}: {way}")]);
         }
         if !picture.has_majority() {
             let name = shell::operand(&input.cluster.name);
-            self.refuse([format!(
-                "most primaries are dead: cfgserver redis-cluster takeover {name}"
-            )]);
+            self.refuse([format!("most primaries are dead: cfgserver redis-cluster takeover {name}")]);
         }
         self.describe_dead(shard, Some(id));
-        self.add_line(format!(
-            "{address} will be promoted with CLUSTER FAILOVER FORCE. {BETTER}"
-        ));
+        self.add_line(format!("{address} will be promoted with CLUSTER FAILOVER FORCE. {BETTER}"));
         self.recover_shard(shard, id);
     }
 
@@ -119,10 +101,7 @@ impl ClusterPreflight<'_> {
         }
         let others = picture.primaries().filter(|(.., node)| node.is_up());
         let heir = others.min_by_key(|(.., node)| (input.is_drained(node.address), node.slots.count()));
-        let successor = recovery::followers(picture, shard)
-            .map(|(id, _)| id)
-            .next()
-            .or(heir.map(|(_, id, _)| id));
+        let successor = recovery::followers(picture, shard).map(|(id, _)| id).next().or(heir.map(|(_, id, _)| id));
         let Some((id, node)) = successor.and_then(|id| picture.nodes.get_key_value(id)) else {
             return self.refuse(["no other primary is responding".to_owned()]);
         };
@@ -171,10 +150,7 @@ impl ClusterPreflight<'_> {
     fn dead_primaries(&mut self) -> BTreeSet<ClusterNodeId> {
         let (input, picture) = (self.input, self.input.snapshot);
         let (name, all) = (&input.cluster.name, picture.shards.len());
-        let missing: Vec<_> = picture
-            .primaries()
-            .filter(|(.., node)| node.unreachable_ms().is_some())
-            .collect();
+        let missing: Vec<_> = picture.primaries().filter(|(.., node)| node.unreachable_ms().is_some()).collect();
         let answering = all - missing.len();
         if picture.reachable_nodes().next().is_none() {
             let how = "start its nodes. If they have new addresses: --at HOST:PORT,...";
@@ -184,10 +160,7 @@ impl ClusterPreflight<'_> {
         if answering > all / 2 {
             return self.unelected_primaries(answering);
         }
-        self.add_line(format!(
-            "{} of {all} primaries are dead: {name} cannot elect new ones",
-            missing.len()
-        ));
+        self.add_line(format!("{} of {all} primaries are dead: {name} cannot elect new ones", missing.len()));
         let mut dead = BTreeSet::new();
         for (shard, id, _) in missing {
             let best = recovery::best_replica(picture, shard).map(|(id, _)| id);
@@ -247,12 +220,9 @@ impl ClusterPreflight<'_> {
                 "other Redis Cluster nodes have not marked {address} as failed: it may still be alive"
             )]);
         }
-        let no_replica = best.is_none().then(|| {
-            format!(
-                ": no replica has its data, leaving {} unserved",
-                count(primary.slots.count(), "slot")
-            )
-        });
+        let no_replica = best
+            .is_none()
+            .then(|| format!(": no replica has its data, leaving {} unserved", count(primary.slots.count(), "slot")));
         self.add_line(format!(
             "shard {shard}: {address} has been unreachable for {silent}{}",
             no_replica.unwrap_or_default()
@@ -285,10 +255,7 @@ impl ClusterPreflight<'_> {
     /// reach may be alive, and accept writes alongside its successor.
     fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>) {
         let (input, picture, (me, witnesses)) = (self.input, self.input.snapshot, self.witnesses);
-        let own = picture
-            .nodes
-            .iter()
-            .filter_map(|(id, node)| Some((id.clone(), node.unreachable_ms()?)));
+        let own = picture.nodes.iter().filter_map(|(id, node)| Some((id.clone(), node.unreachable_ms()?)));
         let own: BTreeMap<ClusterNodeId, DurationMs> = own.collect();
         let needed_ms = 2 * picture.node_timeout_ms;
         let (mut voters, mut reports, mut shortest_ms) = (0, 0, DurationMs::MAX);
@@ -300,9 +267,8 @@ impl ClusterPreflight<'_> {
             };
             reports += 1;
             let reached = dead.iter().filter(|id| !missing.contains_key(id));
-            let reached: Vec<String> = reached
-                .filter_map(|id| Some(picture.nodes.get(id)?.address.to_string()))
-                .collect();
+            let reached: Vec<String> =
+                reached.filter_map(|id| Some(picture.nodes.get(id)?.address.to_string())).collect();
             if !reached.is_empty() {
                 self.refuse([format!("cfgserver node {node} can reach {}", reached.join(", "))]);
             } else if let Some(ms) = dead.iter().filter_map(|id| missing.get(id)).min() {

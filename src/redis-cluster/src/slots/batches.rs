@@ -59,13 +59,8 @@ fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<
 pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMove) -> ClusterDecision {
     let picture = input.snapshot;
     let [from, to] = ends_of(picture, &planned.route);
-    let there = from
-        .map(|from| planned.slots.intersection(&from.slots))
-        .unwrap_or_default();
-    let Some((from, to)) = from
-        .zip(to)
-        .filter(|(from, to)| !there.is_empty() && from.address != to.address)
-    else {
+    let there = from.map(|from| planned.slots.intersection(&from.slots)).unwrap_or_default();
+    let Some((from, to)) = from.zip(to).filter(|(from, to)| !there.is_empty() && from.address != to.address) else {
         return ClusterDecision::record(input.work_with(|slots| _ = slots.remove_from_plan(&planned.slots)));
     };
     if let Some(why) = [from, to].into_iter().find_map(|node| not_ready(picture, node)) {
@@ -109,19 +104,13 @@ pub(super) fn begin(input: &ClusterInput<'_>, work: &SlotWork, planned: &SlotMov
 fn not_ready(picture: &RedisClusterSnapshot, node: &ObservedClusterNode) -> Option<ClusterDecision> {
     let address = node.address;
     if !node.report().is_some_and(|answers| answers.info.is_ok) {
-        return Some(ClusterDecision::Blocked(format!(
-            "{address} is not serving clients yet"
-        )));
+        return Some(ClusterDecision::Blocked(format!("{address} is not serving clients yet")));
     }
     let mut replicas = node.shard.into_iter().flat_map(|shard| picture.replicas(shard));
     let (_, behind) = replicas.find(|(_, replica)| replica.is_up() && !replica.is_in_sync_with(node))?;
     let copies = behind.info().is_some_and(|info| info.sync_in_progress || info.loading);
     let why = format!("{}, a replica of {address}, is not in sync", behind.address);
-    Some(if copies {
-        ClusterDecision::InProgress(why)
-    } else {
-        ClusterDecision::Blocked(why)
-    })
+    Some(if copies { ClusterDecision::InProgress(why) } else { ClusterDecision::Blocked(why) })
 }
 
 /// Plans the next step of the recorded batch.
@@ -147,10 +136,7 @@ fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
         return hold_writes(input, batch, from).unwrap_or(ClusterDecision::Blocked(why));
     }
     if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
-        return ClusterDecision::Blocked(format!(
-            "{} may have keys in slots {}: start it",
-            to.address, batch.slots
-        ));
+        return ClusterDecision::Blocked(format!("{} may have keys in slots {}: start it", to.address, batch.slots));
     }
     let is_urgent = !picture.disputed.is_empty() || !picture.uncovered.is_empty();
     let is_early = input.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
@@ -163,9 +149,7 @@ fn move_keys(input: &ClusterInput<'_>, batch: &SlotBatch) -> ClusterDecision {
 /// Whether the dead primary of a new shard had no key, by its replicas.
 fn is_known_empty(picture: &RedisClusterSnapshot, batch: &SlotBatch) -> bool {
     let id = batch.route.as_ref().map(|route| &route.to);
-    let replicas = picture
-        .reachable_nodes()
-        .filter(|(_, its)| its.view.own.primary.as_ref() == id);
+    let replicas = picture.reachable_nodes().filter(|(_, its)| its.view.own.primary.as_ref() == id);
     let is_down = id.and_then(|id| picture.nodes.get(id)?.down_ms()).is_some();
     is_down && replicas.map(|(_, its)| its.instance_info.keys).max() == Some(0)
 }
@@ -191,10 +175,7 @@ fn hold_writes(
             .then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
     });
     let orders: Vec<ClusterOrder> = orders.collect();
-    let batch = SlotBatch {
-        holds_writes: true,
-        ..batch.clone()
-    };
+    let batch = SlotBatch { holds_writes: true, ..batch.clone() };
     let is_wanted = !orders.is_empty() && !defects::is_on(Mutation::SuccessorTakesWrites);
     is_wanted.then(|| ClusterDecision::record_and_order(input.work_with(|slots| slots.batch = Some(batch)), orders))
 }
@@ -243,23 +224,16 @@ fn watch_migration(
     route: &SlotRoute,
 ) -> ClusterDecision {
     let picture = input.snapshot;
-    let primaries = picture
-        .reachable_nodes()
-        .filter(|(_, its)| its.view.own.primary.is_none());
+    let primaries = picture.reachable_nodes().filter(|(_, its)| its.view.own.primary.is_none());
     let listed = primaries.flat_map(|(node, its)| its.migrations.iter().map(move |one| (node, its, one)));
     let listed = Vec::from_iter(listed.filter(|(.., one)| !one.slots.intersection(&batch.slots).is_empty()));
-    let with_fault = |fault: &str| SlotBatch {
-        fault: fault.to_owned(),
-        ..batch.clone()
-    };
+    let with_fault = |fault: &str| SlotBatch { fault: fault.to_owned(), ..batch.clone() };
     let unrest = input.instability();
     let [from, to] = ends_of(picture, route);
     if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_initiator) {
         let full = to.and_then(|to| {
             let info = to.info().filter(|info| info.memory.evicts)?;
-            let evicts = batch
-                .evicted_keys
-                .and_then(|before| eviction_blocker(to.address, before, info));
+            let evicts = batch.evicted_keys.and_then(|before| eviction_blocker(to.address, before, info));
             evicts.or_else(|| memory_blocker(to.address, info, RESERVE_BYTES))
         });
         if let Some(why) = full.filter(|_| slots.ends.is_none()) {
@@ -267,12 +241,7 @@ fn watch_migration(
         }
         // Cancel a failed migration once the cluster is stable, because Redis would retry it forever.
         let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
-        let Some(way) = its
-            .instance_info
-            .release
-            .atomic_migration_protocol()
-            .filter(|_| is_over)
-        else {
+        let Some(way) = its.instance_info.release.atomic_migration_protocol().filter(|_| is_over) else {
             return unrest.map_or_else(
                 || ClusterDecision::InProgress(format!("migrating slots {}", batch.slots)),
                 ClusterDecision::Blocked,
@@ -286,10 +255,8 @@ fn watch_migration(
     if let Some(why) = unrest.or_else(|| Some(format!("{} is still involved in a migration", winding_up?.0.address))) {
         return ClusterDecision::Blocked(why);
     }
-    let [left, arrived] = [from, to].map(|node| {
-        node.map(|node| batch.slots.intersection(&node.slots))
-            .unwrap_or_default()
-    });
+    let [left, arrived] =
+        [from, to].map(|node| node.map(|node| batch.slots.intersection(&node.slots)).unwrap_or_default());
     let finished = |slots: &mut SlotWork| slots.finish(&batch.slots, &arrived);
     let goes_on = !left.is_empty() && slots.ends.is_none();
     let Some((from, to)) = from.zip(to).filter(|(_, to)| goes_on && to.down_ms().is_none()) else {
@@ -299,11 +266,7 @@ fn watch_migration(
         };
     };
     let said = |one: &&AtomicMigration| one.has_failed && one.is_initiator && !one.error.is_empty();
-    let fault = listed
-        .iter()
-        .map(|(.., one)| *one)
-        .find(said)
-        .filter(|_| batch.tries > 0);
+    let fault = listed.iter().map(|(.., one)| *one).find(said).filter(|_| batch.tries > 0);
     let batch = with_fault(fault.map_or(&batch.fault, |one| &one.error));
     if batch.tries >= TRIES_MAX {
         let why = format!(
@@ -316,9 +279,7 @@ fn watch_migration(
         }));
     }
     let waits = pause(input, &batch).or_else(|| [from, to].into_iter().find_map(|node| not_ready(picture, node)));
-    waits
-        .or_else(|| start(input, batch, left, [from, to]))
-        .unwrap_or(ClusterDecision::Idle)
+    waits.or_else(|| start(input, batch, left, [from, to])).unwrap_or(ClusterDecision::Idle)
 }
 
 fn start(
@@ -332,11 +293,7 @@ fn start(
         // Plan the batch again: a successor runs another release, or a module was loaded, so it cannot be atomic.
         return Some(ClusterDecision::record(input.work_with(|slots| slots.batch = None)));
     };
-    let kind = OrderKind::Migrate {
-        way,
-        slots,
-        to: taker.view.id.clone(),
-    };
+    let kind = OrderKind::Migrate { way, slots, to: taker.view.id.clone() };
     let order = match way {
         AtomicMigrationProtocol::Redis => ClusterOrder::new(to.address, taker, kind),
         AtomicMigrationProtocol::Valkey => ClusterOrder::new(from.address, giver, kind),

@@ -16,10 +16,7 @@ use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 /// Records the epoch at which the target of the batch was replaced, and forgets the shards that have passed it.
 pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
-    let route = work
-        .slots
-        .as_mut()
-        .and_then(|slots| slots.batch.as_mut()?.route.as_mut());
+    let route = work.slots.as_mut().and_then(|slots| slots.batch.as_mut()?.route.as_mut());
     if let Some(route) = route.filter(|_| input.state.header().level >= CLUSTER_REPAIRS_LEVEL)
         && let Some((id, successor)) = primary_for(picture, &route.to).filter(|(id, _)| **id != route.to)
         && let Some((shard, report)) = successor.shard.zip(successor.report())
@@ -48,19 +45,12 @@ fn primary_report<'a>(input: &ClusterInput<'a>, shard: ShardNumber) -> Option<(A
 /// Returns the shards whose slots some node attributes to another one that outranks their primary.
 fn outranked_shards<'a>(input: &ClusterInput<'a>) -> impl Iterator<Item = ShardNumber> + 'a {
     let picture = input.snapshot;
-    let reports = picture
-        .disagreeing
-        .iter()
-        .filter_map(|id| picture.nodes.get(id)?.report());
+    let reports = picture.disagreeing.iter().filter_map(|id| picture.nodes.get(id)?.report());
     let lines = reports.flat_map(|report| &report.view.others);
     picture.primaries().filter_map(move |(shard, id, primary)| {
         let own = &primary.report()?.view.own;
-        let mut rivals = lines
-            .clone()
-            .filter(|(other, line)| *other != id && line.epoch >= own.epoch);
-        rivals
-            .any(|(_, line)| !line.slots.intersection(&own.slots).is_empty())
-            .then_some(shard)
+        let mut rivals = lines.clone().filter(|(other, line)| *other != id && line.epoch >= own.epoch);
+        rivals.any(|(_, line)| !line.slots.intersection(&own.slots).is_empty()).then_some(shard)
     })
 }
 

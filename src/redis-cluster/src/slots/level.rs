@@ -91,9 +91,7 @@ impl SlotOwners {
             let high = |leaves: bool| if leaves { 0 } else { percent(low, aim) };
             let shards = totals.iter().zip(&self.leaves);
             let surplus = shards.map(|(total, leaves)| u128::from(total.saturating_sub(high(*leaves))));
-            let lack = self
-                .staying()
-                .map(|shard| u128::from(low.saturating_sub(totals[shard])));
+            let lack = self.staying().map(|shard| u128::from(low.saturating_sub(totals[shard])));
             lack.sum::<u128>() <= surplus.sum()
         };
         let (mut reached, mut beyond) = (0, totals.iter().fold(1_u64, |sum, total| sum.saturating_add(*total)));

@@ -24,11 +24,7 @@ pub(super) fn join(input: &ClusterInput<'_>, joining: &[JoiningNode]) -> Cluster
             other => waits = other,
         }
     }
-    if orders.is_empty() {
-        waits
-    } else {
-        ClusterDecision::order(orders)
-    }
+    if orders.is_empty() { waits } else { ClusterDecision::order(orders) }
 }
 
 fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
@@ -38,9 +34,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
     };
     let order = |kind| ClusterOrder::new(address, own, kind);
     if !input.has_met(&node.id, node.address) {
-        let first = picture
-            .primaries()
-            .find_map(|(.., node)| Some((node.address, node.report()?)));
+        let first = picture.primaries().find_map(|(.., node)| Some((node.address, node.report()?)));
         let first = first.map(|(primary, its)| (primary, its.view.own.bus_port));
         return ClusterDecision::order(Vec::from_iter(
             first.map(|(primary, bus_port)| order(OrderKind::Join { primary, bus_port })),
@@ -51,9 +45,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
         return meets();
     }
     // Introduce the new node directly: gossip would take up to half a node timeout per hop.
-    let strangers = picture
-        .reachable_nodes()
-        .filter(|(_, its)| its.view.line(&node.id).is_none());
+    let strangers = picture.reachable_nodes().filter(|(_, its)| its.view.line(&node.id).is_none());
     let meet = |(other, its): (&ObservedClusterNode, &ClusterNodeReport)| {
         let (other, bus_port) = (other.address, its.view.own.bus_port);
         order(OrderKind::Meet { other, bus_port })
@@ -63,11 +55,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
         return ClusterDecision::order(orders);
     }
     let Some((id, primary)) = node.copies.as_ref().and_then(|of| primary_for(picture, of)) else {
-        return if node.copies.is_none() {
-            ClusterDecision::Idle
-        } else {
-            meets()
-        };
+        return if node.copies.is_none() { ClusterDecision::Idle } else { meets() };
     };
     match own.instance_info.role {
         Role::Primary if own.view.line(id).is_some() => {
@@ -79,12 +67,7 @@ fn join_one(input: &ClusterInput<'_>, node: &JoiningNode) -> ClusterDecision {
         {
             ClusterDecision::order(vec![order(OrderKind::CopyAgain(id.clone()))])
         }
-        Role::Replica
-            if picture
-                .nodes
-                .get(&node.id)
-                .is_some_and(|own| own.is_in_sync_with(primary)) =>
-        {
+        Role::Replica if picture.nodes.get(&node.id).is_some_and(|own| own.is_in_sync_with(primary)) => {
             ClusterDecision::Idle
         }
         Role::Replica if own.instance_info.sync_in_progress || own.instance_info.loading => {
@@ -113,14 +96,10 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
     let (picture, leaving) = (input.snapshot, &slots.plan.leaving);
     let mut retired = input.cluster.work.retired.iter();
     if let Some((_, address)) = retired.find(|(id, _)| leaving.contains_key(id)) {
-        return ClusterDecision::Blocked(format!(
-            "{address} will be reset once it has no keys that other nodes lack"
-        ));
+        return ClusterDecision::Blocked(format!("{address} will be reset once it has no keys that other nodes lack"));
     }
     let (mut work, mut waits) = (input.work(), ClusterDecision::Idle);
-    let nodes = leaving
-        .iter()
-        .filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
+    let nodes = leaving.iter().filter_map(|(id, after)| Some((id, picture.nodes.get(id)?, *after)));
     let due = nodes.filter(|(id, _, after)| after.is_none_or(|shard| is_gone(input, shard)) && !picture.is_primary(id));
     for (id, node, after) in due.take(LEAVE_AT_ONCE) {
         // A replica on a drained host is about to go away, so it counts only if the leaving node is drained too.
@@ -130,9 +109,7 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
         let needed = |shard| {
             let primary = picture.primary(shard).and_then(|(_, primary)| primary.report());
             let wants_one = input.cluster.config.shape.replicas != Some(0);
-            primary
-                .map_or(0, |its| its.settings.min_replicas_to_write)
-                .max(wants_one.into())
+            primary.map_or(0, |its| its.settings.min_replicas_to_write).max(wants_one.into())
         };
         let keeps_copies = |shard| picture.in_sync_replicas(shard).filter(stays).count() as u64 >= needed(shard);
         match after.is_some() || node.shard.is_none_or(keeps_copies) {
@@ -143,11 +120,7 @@ pub(super) fn leave(input: &ClusterInput<'_>, slots: &SlotWork) -> ClusterDecisi
             }
         }
     }
-    if work == input.cluster.work {
-        waits
-    } else {
-        ClusterDecision::record(work)
-    }
+    if work == input.cluster.work { waits } else { ClusterDecision::record(work) }
 }
 
 /// Removes nodes that have joined or left from the plan. If one cannot join, the plan is dropped,
@@ -164,8 +137,7 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork, slots
     });
     let has_shard = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.shard.is_some());
     let is_down = |node: &JoiningNode| picture.nodes.get(&node.id).is_some_and(|node| node.down_ms().is_some());
-    plan.joining
-        .retain(|node| !has_shard(node) || !is_down(node) && join_one(input, node) != ClusterDecision::Idle);
+    plan.joining.retain(|node| !has_shard(node) || !is_down(node) && join_one(input, node) != ClusterDecision::Idle);
     let is_late = |node: &JoiningNode| input.has_failed_to_join(&node.id, node.address);
     let has_failed = |node: &JoiningNode| match picture.nodes.contains_key(&node.id) {
         _ if is_late(node) => true,
@@ -185,26 +157,17 @@ pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork, slots
         }
     }
     plan.moves.clear();
-    plan.leaving
-        .retain(|id, after| after.is_some_and(|shard| is_gone(input, shard)) && !work.is_retired(id));
+    plan.leaving.retain(|id, after| after.is_some_and(|shard| is_gone(input, shard)) && !work.is_retired(id));
 }
 
 /// Notes the nodes that are down while slots move, until they have a role again.
 pub(super) fn note_absent(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
-    let down = picture
-        .nodes
-        .iter()
-        .filter(|(_, node)| node.down_ms().is_some() && work.slots.is_some());
-    work.absent
-        .extend(down.filter_map(|(id, node)| Some((id.clone(), node.shard?))));
+    let down = picture.nodes.iter().filter(|(_, node)| node.down_ms().is_some() && work.slots.is_some());
+    work.absent.extend(down.filter_map(|(id, node)| Some((id.clone(), node.shard?))));
     work.absent.retain(|id, shard| {
         let has_role = |its: &ClusterNodeReport| its.view.own.primary.is_some() || picture.is_primary(id);
-        !is_gone(input, *shard)
-            && picture
-                .nodes
-                .get(id)
-                .is_some_and(|node| !node.report().is_some_and(has_role))
+        !is_gone(input, *shard) && picture.nodes.get(id).is_some_and(|node| !node.report().is_some_and(has_role))
     });
 }
 
@@ -226,11 +189,7 @@ pub(super) fn reattach_former_primaries(input: &ClusterInput<'_>) -> ClusterDeci
         is_known.then(|| ClusterOrder::new(node.address, own, kind))
     });
     let orders = Vec::from_iter(orders.filter(|_| input.instability().is_none()));
-    if orders.is_empty() {
-        ClusterDecision::Idle
-    } else {
-        ClusterDecision::order(orders)
-    }
+    if orders.is_empty() { ClusterDecision::Idle } else { ClusterDecision::order(orders) }
 }
 
 /// Whether the keys of a former primary are from a snapshot that is not newer than what its successor had when it took over. Each of them

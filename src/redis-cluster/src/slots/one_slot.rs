@@ -116,9 +116,8 @@ fn taker(nodes: &[NodeSlotView], owner: usize, wish: SlotIntent) -> Option<usize
     if wish.to == Some(owner) {
         return None;
     }
-    let wished = wish
-        .to
-        .filter(|to| is_on_its_way(to) || wish.opens_at == Some(owner) && sent_to.is_none_or(|at| at == *to));
+    let wished =
+        wish.to.filter(|to| is_on_its_way(to) || wish.opens_at == Some(owner) && sent_to.is_none_or(|at| at == *to));
     let importers = (0..nodes.len()).filter(|at| nodes[*at].imports && nodes[*at].keys > 0);
     let found = wished.or(sent_to.filter(is_on_its_way));
     let found = found.or_else(|| importers.max_by_key(|at| nodes[*at].keys));

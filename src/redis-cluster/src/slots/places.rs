@@ -41,19 +41,14 @@ pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
     let (mut free, mut faults) = (Vec::new(), Vec::new());
     for address in input.cluster.spares() {
         let drained = || input.is_drained(address).then(|| "is on a drained host".to_owned());
-        match (
-            spare_blocker(input, address, None).or_else(drained),
-            input.outside(address),
-        ) {
+        match (spare_blocker(input, address, None).or_else(drained), input.outside(address)) {
             (None, Some(answers)) => free.push((address, answers)),
             (why, _) => faults.push(format!("; {address} {}", why.unwrap_or_default())),
         }
     }
     // Also use empty nodes without a shard, which were added manually or by an operation that a restore forgot.
-    let idle = input
-        .snapshot
-        .reachable_nodes()
-        .filter(|(node, its)| node.shard.is_none() && its.instance_info.keys == 0);
+    let idle =
+        input.snapshot.reachable_nodes().filter(|(node, its)| node.shard.is_none() && its.instance_info.keys == 0);
     let idle = idle.filter(|(node, _)| !input.is_drained(node.address));
     free.extend(idle.map(|(node, answers)| (node.address, answers)));
     // Spares with weaker settings are taken only if the others are too few.
@@ -63,12 +58,7 @@ pub(super) fn choose(input: &ClusterInput<'_>, wanted: &NodesNeeded) -> Result<V
         .into_iter()
         .flat_map(|free| [SpareStrategy::Spread, SpareStrategy::Enough].map(|care| (free, care)))
         .find_map(|(free, care)| {
-            let choice = SpareSelection {
-                input,
-                care,
-                free: free.clone(),
-                chosen: Vec::new(),
-            };
+            let choice = SpareSelection { input, care, free: free.clone(), chosen: Vec::new() };
             choice.all(wanted)
         });
     found.ok_or_else(|| {
@@ -92,18 +82,13 @@ impl<'a> SpareSelection<'a> {
             let hosts = picture.replicas(*shard).map(|(_, node)| node.address.ip);
             let hosts = hosts.chain([primary.address.ip]).collect();
             let input = self.input;
-            self.replica(id, hosts, |address, _| {
-                spare_blocker(input, address, Some(*shard)).is_none()
-            })?;
+            self.replica(id, hosts, |address, _| spare_blocker(input, address, Some(*shard)).is_none())?;
         }
         for _ in 0..wanted.new_shards {
             let (address, primary) = self.primary()?;
             for _ in 0..wanted.replicas {
                 let fits = |_, spare: &ClusterNodeReport| {
-                    spare
-                        .instance_info
-                        .release
-                        .can_replicate_from(&primary.instance_info.release)
+                    spare.instance_info.release.can_replicate_from(&primary.instance_info.release)
                 };
                 self.replica(&primary.view.id, vec![address.ip], fits)?;
             }
@@ -154,11 +139,7 @@ impl<'a> SpareSelection<'a> {
         let (place, _) = free.min_by_key(|(_, (address, answers))| {
             let copies_it = answers.view.own.primary.as_ref() == Some(of);
             let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
-            (
-                !copies_it,
-                shares_zone && self.care == SpareStrategy::Spread,
-                self.spares_on(address.ip),
-            )
+            (!copies_it, shares_zone && self.care == SpareStrategy::Spread, self.spares_on(address.ip))
         })?;
         self.take(place, Some(of));
         Some(())
@@ -171,13 +152,7 @@ pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber
     let (cluster, mut shards) = (input.cluster, Vec::new());
     for address in &cluster.config.remove_first {
         let node = input.snapshot.node_at(*address);
-        let is_leaving = |id| {
-            cluster
-                .work
-                .slots
-                .iter()
-                .any(|slots| slots.plan.leaving.contains_key(id))
-        };
+        let is_leaving = |id| cluster.work.slots.iter().any(|slots| slots.plan.leaving.contains_key(id));
         let has_left = cluster.work.freed.contains(address)
             || cluster.work.retired.iter().any(|(_, retired)| retired == address)
             || node.is_some_and(|(id, _)| is_leaving(id));
@@ -185,10 +160,7 @@ pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber
             Some(shard) => shards.push(shard),
             None if has_left => {}
             None => {
-                return Err(format!(
-                    "{address} in remove-first is not in any shard of {}",
-                    cluster.name
-                ));
+                return Err(format!("{address} in remove-first is not in any shard of {}", cluster.name));
             }
         }
     }
@@ -198,37 +170,21 @@ pub(super) fn named_to_leave(input: &ClusterInput<'_>) -> Result<Vec<ShardNumber
 /// Returns why a plan would leave a shard with fewer replicas than its nodes need to take writes.
 pub(super) fn min_replicas_blocker(input: &ClusterInput<'_>, plan: &SlotPlan) -> Option<String> {
     let picture = input.snapshot;
-    let joins = |primary: &ClusterNodeId| {
-        plan.joining
-            .iter()
-            .filter(|node| node.copies.as_ref() == Some(primary))
-            .count()
-    };
+    let joins =
+        |primary: &ClusterNodeId| plan.joining.iter().filter(|node| node.copies.as_ref() == Some(primary)).count();
     let shrinking = picture.shards.values().filter_map(|shard| {
-        let (surplus, staying): (Vec<_>, Vec<_>) = shard
-            .replicas
-            .iter()
-            .partition(|id| plan.leaving.get(id) == Some(&None));
-        let nodes = staying
-            .iter()
-            .copied()
-            .chain([&shard.primary])
-            .filter_map(|id| picture.nodes.get(id));
+        let (surplus, staying): (Vec<_>, Vec<_>) =
+            shard.replicas.iter().partition(|id| plan.leaving.get(id) == Some(&None));
+        let nodes = staying.iter().copied().chain([&shard.primary]).filter_map(|id| picture.nodes.get(id));
         let nodes = Vec::from_iter(nodes.filter_map(|node| Some((node.address, node.report()?))));
         (!surplus.is_empty()).then_some((nodes, staying.len()))
     });
-    let new = plan
-        .joining
-        .iter()
-        .filter(|node| node.copies.is_none())
-        .filter_map(|node| {
-            let report = input.joining_node(&node.id, node.address)?;
-            Some((vec![(node.address, report)], joins(&node.id)))
-        });
+    let new = plan.joining.iter().filter(|node| node.copies.is_none()).filter_map(|node| {
+        let report = input.joining_node(&node.id, node.address)?;
+        Some((vec![(node.address, report)], joins(&node.id)))
+    });
     shrinking.chain(new).find_map(|(nodes, left)| {
-        let (address, its) = nodes
-            .into_iter()
-            .find(|(_, its)| its.settings.min_replicas_to_write > left as u64)?;
+        let (address, its) = nodes.into_iter().find(|(_, its)| its.settings.min_replicas_to_write > left as u64)?;
         Some(format!(
             "{address} has min-replicas-to-write {}, and would refuse all writes with {}",
             its.settings.min_replicas_to_write,
@@ -248,16 +204,8 @@ pub(super) fn surplus(input: &ClusterInput<'_>, shard: ShardNumber, wanted: usiz
             let host = node.address.ip;
             let shares_zone = hosts.iter().any(|other| zones.of_ip(*other) == zones.of_ip(host));
             let is_in_sync = picture.in_sync_replicas(shard).any(|(copy, _)| copy == *id);
-            let abstains = node
-                .report()
-                .is_some_and(|its| its.settings.replica_no_failover == Some(true));
-            (
-                input.is_drained(node.address),
-                !is_in_sync,
-                abstains,
-                hosts.contains(&host),
-                shares_zone,
-            )
+            let abstains = node.report().is_some_and(|its| its.settings.replica_no_failover == Some(true));
+            (input.is_drained(node.address), !is_in_sync, abstains, hosts.contains(&host), shares_zone)
         });
         hosts.push(left.remove(0).1.address.ip);
     }

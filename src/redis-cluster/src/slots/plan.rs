@@ -92,10 +92,7 @@ fn plan(input: &ClusterInput<'_>, work: &SlotWork, sizes: &SlotSizes, described:
         sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
         sides: Vec::new(),
         described,
-        planned: PlannedSlots {
-            is_balanced: true,
-            ..PlannedSlots::default()
-        },
+        planned: PlannedSlots { is_balanced: true, ..PlannedSlots::default() },
     };
     if let Err(why) = planner.plan(work.goal) {
         planner.planned.refused.push(why);
@@ -112,10 +109,7 @@ pub fn plan_bootstrap(input: &ClusterInput<'_>) -> PlannedSlots {
         picture.shards.insert(1, Shard { primary, replicas });
     }
     let picture = &picture;
-    let input = ClusterInput {
-        snapshot: picture,
-        ..*input
-    };
+    let input = ClusterInput { snapshot: picture, ..*input };
     let work = SlotWork::new(SlotGoal::Shape, input.times.log);
     let mut planned = plan(&input, &work, &SlotSizes::new(), DescriptionScope::Nodes);
     let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
@@ -142,17 +136,9 @@ impl<'a> SlotPlanner<'a> {
         for (number, id, node) in picture.primaries() {
             let (number, id, address) = (Some(number), id.clone(), node.address);
             let report = node.report().ok_or_else(|| format!("{address} is not responding"))?;
-            self.sides.push(PlannedShard {
-                number,
-                id,
-                address,
-                report,
-            });
+            self.sides.push(PlannedShard { number, id, address, report });
         }
-        let mut owners = SlotOwners {
-            of_slot: vec![None; self.sizes.len()],
-            leaves: vec![false; self.sides.len()],
-        };
+        let mut owners = SlotOwners { of_slot: vec![None; self.sizes.len()], leaves: vec![false; self.sides.len()] };
         for (side, (.., node)) in picture.primaries().enumerate() {
             for slot in node.slots.iter() {
                 owners.of_slot[usize::from(slot)] = Some(side);
@@ -174,11 +160,7 @@ impl<'a> SlotPlanner<'a> {
         let (input, picture, shape) = (self.input, self.input.snapshot, self.input.cluster.config.shape);
         let (present, totals) = (self.sides.len(), owners.totals(&self.weights(BalanceMetric::Memory)));
         let shards = wanted_shards(input, self.work).unwrap_or(present);
-        let named = if shards < present {
-            places::named_to_leave(input)?
-        } else {
-            Vec::new()
-        };
+        let named = if shards < present { places::named_to_leave(input)? } else { Vec::new() };
         let turn = |side: usize| named.iter().position(|shard| Some(*shard) == self.sides[side].number);
         let mut by_size = Vec::from_iter(0..present);
         by_size.sort_by_key(|side| (turn(*side).unwrap_or(usize::MAX), totals[*side], Reverse(*side)));
@@ -199,9 +181,7 @@ impl<'a> SlotPlanner<'a> {
             } else if shape.replicas.is_some() && !self.work.options.keeps_replicas {
                 let surplus = places::surplus(input, *number, wanted.replicas);
                 leaving.extend(surplus.into_iter().map(|id| (id, None)));
-                wanted
-                    .lacking
-                    .extend((shard.replicas.len()..wanted.replicas).map(|_| *number));
+                wanted.lacking.extend((shard.replicas.len()..wanted.replicas).map(|_| *number));
             }
         }
         self.planned.plan.joining = places::choose(input, &wanted)?;
@@ -220,10 +200,7 @@ impl<'a> SlotPlanner<'a> {
         }
         self.describe_nodes();
         if shards < 3 && shape.shards.is_some() {
-            self.say(
-                "warning",
-                "with fewer than 3 shards, Redis cannot fail over a dead primary".to_owned(),
-            );
+            self.say("warning", "with fewer than 3 shards, Redis cannot fail over a dead primary".to_owned());
         }
         Ok(())
     }
@@ -232,9 +209,7 @@ impl<'a> SlotPlanner<'a> {
         let (picture, plan) = (self.input.snapshot, self.planned.plan.clone());
         let list = |addresses: Vec<Address>| Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
         for side in 0..self.sides.len() {
-            let PlannedShard {
-                number, id, address, ..
-            } = &self.sides[side];
+            let PlannedShard { number, id, address, .. } = &self.sides[side];
             let replicas = plan.joining.iter().filter(|node| node.copies.as_ref() == Some(id));
             let (replicas, address) = (list(replicas.map(|node| node.address).collect()), *address);
             match (*number, replicas.is_empty()) {
@@ -279,9 +254,7 @@ impl<'a> SlotPlanner<'a> {
     }
 
     fn is_atomic(&self) -> bool {
-        self.sides
-            .iter()
-            .all(|side| self.is_atomic_between(side, &self.sides[0]))
+        self.sides.iter().all(|side| self.is_atomic_between(side, &self.sides[0]))
     }
 
     /// Returns why a slot cannot be moved.
@@ -290,12 +263,7 @@ impl<'a> SlotPlanner<'a> {
         let known = known.filter(|(slots, _)| u16::try_from(slot).is_ok_and(|slot| slots.contains(slot)));
         let largest = self.sizes[slot].largest_key;
         let is_big = !is_atomic && largest > big_key_bytes(self.input.snapshot);
-        let big = || {
-            format!(
-                "slot {slot} has a key of {}, which would block both nodes",
-                data_size(largest)
-            )
-        };
+        let big = || format!("slot {slot} has a key of {}, which would block both nodes", data_size(largest));
         known.map(|(_, why)| why.clone()).or_else(|| is_big.then(big))
     }
 
@@ -303,9 +271,7 @@ impl<'a> SlotPlanner<'a> {
         let (weights, before, is_atomic) = (self.weights(measure), owners.of_slot.clone(), self.is_atomic());
         let is_resized = owners.leaves.contains(&true) || self.sides.iter().any(|side| side.number.is_none());
         let extremes = owners.extremes(&weights);
-        let movable = (0..weights.len())
-            .rev()
-            .filter(|slot| self.pinned(*slot, is_atomic).is_none());
+        let movable = (0..weights.len()).rev().filter(|slot| self.pinned(*slot, is_atomic).is_none());
         let (mut full, empty): (Vec<usize>, Vec<usize>) = movable.partition(|slot| weights[*slot] > 0);
         if measure == BalanceMetric::Load {
             // Move slots with a high load per byte first: they balance the most for the least data.
@@ -332,10 +298,7 @@ impl<'a> SlotPlanner<'a> {
         }
         self.planned.is_balanced = owners.is_even(&weights);
         self.describe_totals(measure, extremes, owners.extremes(&weights));
-        let left = owners
-            .of_slot
-            .iter()
-            .position(|owner| owner.is_some_and(|owner| owners.leaves[owner]));
+        let left = owners.of_slot.iter().position(|owner| owner.is_some_and(|owner| owners.leaves[owner]));
         if let Some(slot) = left {
             let why = self.pinned(slot, is_atomic).unwrap_or_default();
             return Err(format!("a shard cannot hand over all its slots: {why}"));
@@ -379,18 +342,10 @@ impl<'a> SlotPlanner<'a> {
         let mut unfit_takers = BTreeSet::new();
         for ((from, to), slots) in ways {
             let sizes = || slots.iter().map(|slot| self.sizes[usize::from(*slot)]);
-            let (bytes, keys) = (
-                sizes().map(|size| size.bytes).sum(),
-                sizes().map(|size| size.keys).sum::<u64>(),
-            );
+            let (bytes, keys) = (sizes().map(|size| size.bytes).sum(), sizes().map(|size| size.keys).sum::<u64>());
             let (giver, taker) = (&self.sides[from], &self.sides[to]);
             gets[to] += bytes;
-            let joining = self
-                .planned
-                .plan
-                .joining
-                .iter()
-                .filter(|node| node.copies.as_ref() == Some(&taker.id));
+            let joining = self.planned.plan.joining.iter().filter(|node| node.copies.as_ref() == Some(&taker.id));
             let joining =
                 joining.filter_map(|node| Some((node.address, self.input.joining_node(&node.id, node.address)?)));
             let target = (taker.address, taker.report);
@@ -404,20 +359,14 @@ impl<'a> SlotPlanner<'a> {
                 let info = &report.instance_info;
                 info.release.replicates_setslot() && info.replicas.len() + info.named_replicas.len() > 0
             };
-            let round_trips = 2 * [giver.report, taker.report]
-                .into_iter()
-                .filter(waits_for_replicas)
-                .count() as u64;
+            let round_trips = 2 * [giver.report, taker.report].into_iter().filter(waits_for_replicas).count() as u64;
             let slots_ms = slots.len() as u64 / SLOTS_PER_MS + slots.len() as u64 * round_trips * REPLICATED_SETSLOT_MS;
             let unlimited_ms: u64 = match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
                 false => bytes / KEY_BYTES_PER_MS + keys / KEYS_PER_MS + slots_ms,
             };
             ms += unlimited_ms.max(self.migration().rate.map_or(0, |rate| rate.ms_for(bytes)));
-            let route = SlotRoute {
-                from: giver.number.unwrap_or_default(),
-                to: taker.id.clone(),
-            };
+            let route = SlotRoute { from: giver.number.unwrap_or_default(), to: taker.id.clone() };
             let slots = Slots::of(slots);
             self.planned.plan.moves.push(SlotMove { route, slots, bytes });
         }
@@ -439,10 +388,7 @@ impl<'a> SlotPlanner<'a> {
             (true, false) => ": no movable slot would improve the balance".to_owned(),
             (false, _) => format!("; then {} and {}", shown(after.1), shown(after.0)),
         };
-        self.say_of_data(
-            what,
-            format!("{most} shard {}, {least} {}{then}", shown(before.1), shown(before.0)),
-        );
+        self.say_of_data(what, format!("{most} shard {}, {least} {}{then}", shown(before.1), shown(before.0)));
     }
 
     fn describe_moves(&mut self, ms: u64, atomic: u64) {
@@ -456,20 +402,10 @@ impl<'a> SlotPlanner<'a> {
             _ if atomic == steps => format!("atomically; {pauses}"),
             _ => format!("{atomic} atomically and the others key by key; {pauses}"),
         };
-        let (size, time, steps) = (
-            data_size(bytes),
-            format_duration(ms.div_ceil(1_000).max(1) * 1_000),
-            count(steps, "step"),
-        );
-        let rate = self
-            .migration()
-            .rate
-            .map(|rate| format!(" at {rate}/s"))
-            .unwrap_or_default();
-        let text = format!(
-            "{slots} of {} move with {size} in {steps}: about {time}{rate}, {how}",
-            Slots::COUNT
-        );
+        let (size, time, steps) =
+            (data_size(bytes), format_duration(ms.div_ceil(1_000).max(1) * 1_000), count(steps, "step"));
+        let rate = self.migration().rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
+        let text = format!("{slots} of {} move with {size} in {steps}: about {time}{rate}, {how}", Slots::COUNT);
         self.say_of_data("slots", text);
     }
 
@@ -484,10 +420,7 @@ impl<'a> SlotPlanner<'a> {
         };
         if !big.is_empty() {
             let noun = if big.count() == 1 { "slot" } else { "slots" };
-            self.say(
-                "big keys",
-                format!("above {}, in {noun} {big}: {fate}", data_size(limit)),
-            );
+            self.say("big keys", format!("above {}, in {noun} {big}: {fate}", data_size(limit)));
         }
     }
 }

@@ -27,13 +27,7 @@ pub fn primary_for<'a>(
 pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     let (picture, name) = (input.snapshot, &input.cluster.name);
     let returns = members::reattach_former_primaries(input);
-    let Some(slots) = input
-        .cluster
-        .work
-        .slots
-        .as_ref()
-        .filter(|_| returns == ClusterDecision::Idle)
-    else {
+    let Some(slots) = input.cluster.work.slots.as_ref().filter(|_| returns == ClusterDecision::Idle) else {
         return returns;
     };
     if slots.goal == SlotGoal::Found {
@@ -130,13 +124,7 @@ pub(crate) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     follow_primaries(input.snapshot, &mut slots);
     let is_over = slots.plan.is_empty() && (slots.ends.is_some() || slots.goal == SlotGoal::Close);
     match is_over {
-        true => {
-            work.halted = slots.ends.map(|end| AbortedSlotWork {
-                goal: slots.goal,
-                end,
-                options: slots.options,
-            })
-        }
+        true => work.halted = slots.ends.map(|end| AbortedSlotWork { goal: slots.goal, end, options: slots.options }),
         false => work.slots = Some(slots),
     }
 }

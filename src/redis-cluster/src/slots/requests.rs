@@ -32,11 +32,7 @@ pub struct SlotFindings {
 pub fn unsettled_slots(picture: &RedisClusterSnapshot) -> Slots {
     let lines = picture.reachable_nodes().flat_map(|(_, answers)| answers.view.lines());
     let named = Slots::union(lines.map(|(_, line)| &line.slots));
-    Slots::union([
-        &picture.open,
-        &picture.disputed,
-        &picture.uncovered.intersection(&named),
-    ])
+    Slots::union([&picture.open, &picture.disputed, &picture.uncovered.intersection(&named)])
 }
 
 pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, found: &SlotFindings) {
@@ -44,9 +40,7 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     let slots = unsettled_slots(input.snapshot);
     let lost = input.snapshot.uncovered.without(&slots);
     if !lost.is_empty() {
-        check.add_line(format!(
-            "slots {lost} have no owner and no keys: assign them with CLUSTER ADDSLOTS"
-        ));
+        check.add_line(format!("slots {lost} have no owner and no keys: assign them with CLUSTER ADDSLOTS"));
     }
     if slots.is_empty() {
         return check.add_line("no slot is open or disputed".to_owned());
@@ -54,49 +48,28 @@ pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, fou
     let work = input.cluster.work.slots.as_ref();
     let is_busy = work.is_some_and(|work| work.batch.is_some());
     let busy = is_busy.then(|| {
-        format!(
-            "slots of {name} are being migrated: cfgserver maintenance cancel {} closes them",
-            shell::operand(name)
-        )
+        format!("slots of {name} are being migrated: cfgserver maintenance cancel {} closes them", shell::operand(name))
     });
     check.refuse(
-        [
-            input.planned_work_blocker(),
-            busy,
-            input.missing_primary(),
-            found.error.clone(),
-        ]
-        .into_iter()
-        .flatten(),
+        [input.planned_work_blocker(), busy, input.missing_primary(), found.error.clone()].into_iter().flatten(),
     );
-    found
-        .lines
-        .iter()
-        .chain(&found.conflicts)
-        .for_each(|line| check.add_line(line.clone()));
+    found.lines.iter().chain(&found.conflicts).for_each(|line| check.add_line(line.clone()));
     match keep {
         Some(keep) if !found.conflicts.is_empty() && !found.holders.contains(&keep) => {
             check.refuse([format!("{keep} has none of the keys that are on two nodes")]);
         }
         _ if found.conflicts.is_empty() => {}
-        Some(keep) => check.add_line(format!(
-            "For these keys, the copies on {keep} are kept and the others are deleted."
-        )),
+        Some(keep) => {
+            check.add_line(format!("For these keys, the copies on {keep} are kept and the others are deleted."))
+        }
         None => check.add_line(format!(
             "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {}",
             shell::operand_with(name, "--keep HOST:PORT")
         )),
     }
     // Keep any operation that is waiting for these slots, so that it continues once they are closed.
-    let mut work = work
-        .cloned()
-        .unwrap_or_else(|| SlotWork::new(SlotGoal::Close, input.times.log));
-    work.batch = Some(SlotBatch {
-        slots,
-        keep,
-        at: input.times.log,
-        ..SlotBatch::default()
-    });
+    let mut work = work.cloned().unwrap_or_else(|| SlotWork::new(SlotGoal::Close, input.times.log));
+    work.batch = Some(SlotBatch { slots, keep, at: input.times.log, ..SlotBatch::default() });
     check.work.begin_slot_work(work);
 }
 
@@ -111,27 +84,17 @@ pub(crate) fn reshard(
     check.refuse(input.unknown_node_blocker());
     if picture.open_ms >= LEFT_OPEN_MS {
         let (slots, name) = (&picture.open, &input.cluster.name);
-        check.refuse([format!(
-            "slots {slots} are open: cfgserver redis-cluster close {}",
-            shell::operand(name)
-        )]);
+        check.refuse([format!("slots {slots} are open: cfgserver redis-cluster close {}", shell::operand(name))]);
     }
     if found.error.is_some() {
         return check.refuse(found.error.clone());
     }
-    let options = SlotOptions {
-        migration,
-        ..SlotOptions::default()
-    };
+    let options = SlotOptions { migration, ..SlotOptions::default() };
     let work = SlotWork::new(SlotGoal::Even(by), input.times.log).with_options(options);
     let planned = plan_slots(input, &work, &found.sizes);
     planned.lines.into_iter().for_each(|line| check.add_line(line));
     check.refuse(planned.refused);
     if !planned.plan.is_empty() {
-        check.work.begin_slot_work(SlotWork {
-            plan: planned.plan,
-            rounds: 1,
-            ..work
-        });
+        check.work.begin_slot_work(SlotWork { plan: planned.plan, rounds: 1, ..work });
     }
 }

@@ -26,10 +26,7 @@ pub fn format_blocker<'a>(
     if source.instance_info.keys == 0 {
         return None;
     }
-    let known = picture
-        .nodes
-        .values()
-        .filter_map(|node| Some((node, node.last.as_deref()?)));
+    let known = picture.nodes.values().filter_map(|node| Some((node, node.last.as_deref()?)));
     let shard = picture.nodes.get(&target.view.id).and_then(|node| node.shard);
     let replicas = known.filter(|(node, its)| {
         let follows = its.view.own.primary.as_ref() == Some(&target.view.id);
@@ -39,11 +36,7 @@ pub fn format_blocker<'a>(
     let mut nodes = std::iter::once((to, target)).chain(replicas).chain(joining);
     nodes.find_map(|(address, node)| {
         let blockers = capacity_blockers(capacity_of(node), data_of(source, 0), &from.to_string());
-        let role = if address == to {
-            String::new()
-        } else {
-            format!(", a replica of {to},")
-        };
+        let role = if address == to { String::new() } else { format!(", a replica of {to},") };
         Some(format!("{address}{role} cannot accept keys: it {}", blockers.first()?))
     })
 }
@@ -60,9 +53,7 @@ pub fn free_memory(info: &InstanceInfo) -> Option<u64> {
 pub fn memory_blocker(address: Address, target: &InstanceInfo, bytes: u64) -> Option<String> {
     let free = free_memory(target).filter(|free| *free < bytes / 10 * ROOM_TENTHS)?;
     let (free, bytes) = (data_size(free), data_size(bytes));
-    Some(format!(
-        "{address} has only {free} free below maxmemory: not enough for {bytes} plus buffers"
-    ))
+    Some(format!("{address} has only {free} free below maxmemory: not enough for {bytes} plus buffers"))
 }
 
 /// Returns why a migration must stop: its target has evicted keys since `before`.

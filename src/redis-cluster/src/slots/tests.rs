@@ -69,9 +69,8 @@ fn no_node_takes_a_slot_of_which_its_owner_has_keys() {
         .map(|owner| ["", "<", ">0", ">1", ">2"].map(|mark| ["", "k"].map(|keys| format!("{owner}{mark}{keys}"))));
     let words = words.as_flattened().as_flattened();
     for number in 0..words.len().pow(3) {
-        let text = [1, words.len(), words.len().pow(2)]
-            .map(|unit| words[number / unit % words.len()].as_str())
-            .join(" ");
+        let text =
+            [1, words.len(), words.len().pow(2)].map(|unit| words[number / unit % words.len()].as_str()).join(" ");
         let nodes = slot(&text);
         if let SlotStep::Take(_) = next_slot_step(&nodes, SlotIntent::default()) {
             let loses_keys = |(at, node): (usize, &NodeSlotView)| node.owner == Some(at) && node.keys > 0;
@@ -92,10 +91,8 @@ fn shards_become_even_by_about_the_fewest_bytes() {
         let scales = Vec::from_iter((0..shards).map(|_| 1 + draw(4)));
         let before = Vec::from_iter((0..2_000).map(|slot| Some(slot * shards / 2_000)));
         let weights = Vec::from_iter(before.iter().flatten().map(|shard| 1 + draw(1_000) * scales[*shard]));
-        let mut owners = SlotOwners {
-            of_slot: before.clone(),
-            leaves: (0..shards + new).map(|shard| shard < leaving).collect(),
-        };
+        let mut owners =
+            SlotOwners { of_slot: before.clone(), leaves: (0..shards + new).map(|shard| shard < leaving).collect() };
         let (totals, all) = (owners.totals(&weights), weights.iter().sum::<u64>());
         owners.rebalance(&weights, &Vec::from_iter(0..2_000), AIM_PERCENT);
         assert!(owners.is_even(&weights) && owners.totals(&weights)[..leaving].iter().all(|total| *total == 0));
@@ -109,15 +106,8 @@ fn shards_become_even_by_about_the_fewest_bytes() {
 
 /// Each slot has one key of 1 KiB, and those of shard 1 have three.
 fn sizes() -> SlotSizes {
-    let size = |keys| SlotSize {
-        keys,
-        bytes: keys << 10,
-        largest_key: 1 << 10,
-        cpu_us: None,
-    };
-    (0..Slots::COUNT)
-        .map(|slot| (slot, size(if slot < 5_000 { 3 } else { 1 })))
-        .collect()
+    let size = |keys| SlotSize { keys, bytes: keys << 10, largest_key: 1 << 10, cpu_us: None };
+    (0..Slots::COUNT).map(|slot| (slot, size(if slot < 5_000 { 3 } else { 1 }))).collect()
 }
 
 fn shape(bench: &mut MockCluster, shards: u16, replicas: u16) {
@@ -151,11 +141,7 @@ fn goal(bench: &MockCluster) -> SlotWork {
 /// The work begins, and leaves one of the two numbers alone.
 fn keeping(bench: &mut MockCluster, keeps_shards: bool) {
     let mut work = bench.cluster().work.clone();
-    let options = SlotOptions {
-        keeps_shards,
-        keeps_replicas: !keeps_shards,
-        ..SlotOptions::default()
-    };
+    let options = SlotOptions { keeps_shards, keeps_replicas: !keeps_shards, ..SlotOptions::default() };
     work.begin_slot_work(goal(bench).with_options(options));
     bench.put_work(work);
 }
@@ -222,19 +208,13 @@ fn a_plan_shows_its_cost_or_what_speaks_against_it() {
 
 #[test]
 fn a_big_key_moves_only_atomically() {
-    let cases: &[ClusterTestCase] = &[
-        ("key by key", |_| {}, "stays"),
-        ("atomic", |b| release(b, &ServerRelease::redis("8.4.0")), "moves"),
-    ];
+    let cases: &[ClusterTestCase] =
+        &[("key by key", |_| {}, "stays"), ("atomic", |b| release(b, &ServerRelease::redis("8.4.0")), "moves")];
     check(cases, |bench| {
         let mut sizes = sizes();
         sizes.get_mut(&4_999).unwrap().largest_key = 1 << 30;
         let moves = plan_slots(&bench.scene(), &goal(bench), &sizes).plan.moves;
-        let fate = if moves.iter().any(|one| one.slots.contains(4_999)) {
-            "moves"
-        } else {
-            "stays"
-        };
+        let fate = if moves.iter().any(|one| one.slots.contains(4_999)) { "moves" } else { "stays" };
         fate.to_owned()
     });
 }
@@ -248,27 +228,19 @@ fn step(bench: &mut MockCluster) -> String {
         ClusterDecision::Step(step) => step,
     };
     let (work, mut words) = match step.job.map(|job| *job) {
-        Some(SlotJob::Plan) => (
-            adopt_slot_plan(&bench.scene(), plan_slots(&bench.scene(), &goal(bench), &sizes())),
-            "plan".to_owned(),
-        ),
+        Some(SlotJob::Plan) => {
+            (adopt_slot_plan(&bench.scene(), plan_slots(&bench.scene(), &goal(bench), &sizes())), "plan".to_owned())
+        }
         Some(SlotJob::Begin(batch)) => {
             let words = format!("begin {}", batch.slots.count());
             (bench.scene().work_with(|work| work.batch = Some(batch)), words)
         }
         Some(SlotJob::Continue) => return "keys".to_owned(),
         Some(SlotJob::Verify(_)) => return "verify".to_owned(),
-        None => (
-            step.work.map_or_else(|| bench.scene().work(), |work| *work),
-            "record".to_owned(),
-        ),
+        None => (step.work.map_or_else(|| bench.scene().work(), |work| *work), "record".to_owned()),
     };
     words.extend(work.halted.as_ref().map(|halted| format!(": {halted}")));
-    words.extend(
-        step.orders
-            .iter()
-            .map(|order| format!("; {} {}", order.address.port - 7_000, order.kind)),
-    );
+    words.extend(step.orders.iter().map(|order| format!("; {} {}", order.address.port - 7_000, order.kind)));
     bench.put_work(work);
     words
 }

@@ -22,11 +22,7 @@ fn ask_with(bench: &mut MockCluster, action: &ClusterAction, reports: &[&[u8]]) 
         return format!("refused: {}", plan.refused.join("; "));
     }
     bench.put_work(work);
-    format!(
-        "{}: {}",
-        if plan.changes { "ok" } else { "nothing" },
-        plan.lines.join("; ")
-    )
+    format!("{}: {}", if plan.changes { "ok" } else { "nothing" }, plan.lines.join("; "))
 }
 
 pub(super) fn ask(bench: &mut MockCluster, action: &ClusterAction) -> String {
@@ -34,10 +30,7 @@ pub(super) fn ask(bench: &mut MockCluster, action: &ClusterAction) -> String {
 }
 
 fn add_witnesses(bench: &mut MockCluster) {
-    let node = |number| Node {
-        address: format!("10.0.0.{number}:26379"),
-        ..Node::default()
-    };
+    let node = |number| Node { address: format!("10.0.0.{number}:26379"), ..Node::default() };
     let nodes: BTreeMap<_, _> = (1..=3).map(|number| (number, node(number))).collect();
     bench.commit(Command::Nodes { nodes });
 }
@@ -133,29 +126,19 @@ fn replace_needs_a_spare_and_a_primary_that_can_move() {
 
 #[test]
 fn takeover_needs_a_lost_majority() {
-    check(TAKEOVER, |bench| {
-        ask(bench, &ClusterAction::Takeover { at: BTreeSet::new() })
-    });
+    check(TAKEOVER, |bench| ask(bench, &ClusterAction::Takeover { at: BTreeSet::new() }));
 }
 
 #[test]
 fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
     let cases: [(&[&[u8]], &str); 3] = [
-        (
-            &[],
-            "refused: too few cfgserver nodes have reported what they can reach..",
-        ),
-        (
-            &[&[1, 2]],
-            "ok: ..cfgserver node 3 has not reported what it can reach..",
-        ),
+        (&[], "refused: too few cfgserver nodes have reported what they can reach.."),
+        (&[&[1, 2]], "ok: ..cfgserver node 3 has not reported what it can reach.."),
         (&[&[1, 2], &[1]], "refused: cfgserver node 3 can reach h2:7002"),
     ];
     for (reports, expected) in cases {
         let action = ClusterAction::Takeover { at: BTreeSet::new() };
-        check(&[("reports", lose_majority, expected)], |bench| {
-            ask_with(bench, &action, reports)
-        });
+        check(&[("reports", lose_majority, expected)], |bench| ask_with(bench, &action, reports));
     }
 }
 

@@ -48,26 +48,15 @@ pub enum StreamError {
 impl CommandReader {
     /// Creates a reader for a stream whose next byte has offset `next` and starts a command.
     pub fn new(next: u64, database: Option<u32>) -> Self {
-        Self {
-            decoder: RequestDecoder::new(COMMAND),
-            next,
-            database,
-        }
+        Self { decoder: RequestDecoder::new(COMMAND), next, database }
     }
 
     /// Creates a reader that accepts any command that Redis accepts from clients by default.
     /// Arguments share buffers, so copy any that must be kept for long.
     pub fn for_any_size(next: u64) -> Self {
-        let limits = RequestLimits {
-            bulk_bytes_max: 512 << 20,
-            elements_max: 1 << 26,
-            request_bytes_max: 1 << 31,
-            ..COMMAND
-        };
-        Self {
-            decoder: RequestDecoder::for_stream(limits),
-            ..Self::new(next, Some(0))
-        }
+        let limits =
+            RequestLimits { bulk_bytes_max: 512 << 20, elements_max: 1 << 26, request_bytes_max: 1 << 31, ..COMMAND };
+        Self { decoder: RequestDecoder::for_stream(limits), ..Self::new(next, Some(0)) }
     }
 
     /// Takes the next command out of `input`; `None` when more bytes are needed. Only this reader may remove bytes from
@@ -82,11 +71,7 @@ impl CommandReader {
         if words[0].eq_ignore_ascii_case(b"SELECT") {
             self.database = Some(database(&words).ok_or(StreamError::NoDatabase)?);
         }
-        Ok(Some(StreamCommand {
-            args: words,
-            database: self.database,
-            end: self.next - 1,
-        }))
+        Ok(Some(StreamCommand { args: words, database: self.database, end: self.next - 1 }))
     }
 }
 

@@ -85,18 +85,12 @@ async fn ask(
             seen.push((key, database, seen_as));
         }
     }
-    let is_open = seen
-        .iter()
-        .any(|(_, _, seen)| matches!(seen, KeyOnPrimary::There | KeyOnPrimary::Hidden));
+    let is_open = seen.iter().any(|(_, _, seen)| matches!(seen, KeyOnPrimary::There | KeyOnPrimary::Hidden));
     let touched = match is_open {
         true => touched(link, &history, fork).await?,
         false => None,
     };
-    Ok(DeletionLookup {
-        deletions: judge_all(&seen, touched.as_ref()),
-        evicts,
-        only_database,
-    })
+    Ok(DeletionLookup { deletions: judge_all(&seen, touched.as_ref()), evicts, only_database })
 }
 
 /// Classifies each deletion from the key's state on the primary and, if known, the writes to it
@@ -196,10 +190,7 @@ async fn touched(
     if !is_kept || history.needs_replicas || history.last - fork.first > STREAM_BYTES_MAX {
         return Ok(None);
     }
-    let here = Fork {
-        replid: history.replid.as_str().into(),
-        first: fork.first,
-    };
+    let here = Fork { replid: history.replid.as_str().into(), first: fork.first };
     // No initial database is needed: a new primary begins its stream with SELECT.
     let mut part = BacklogRange::begin(link, &here, history.last, None).await?;
     let mut touched: ByKey<KeyActivity> = ByKey::default();
@@ -210,19 +201,12 @@ async fn touched(
         }
         let changes = key_changes(&command.args);
         let names_fields = changes.iter().any(|change| change.field.is_some());
-        let deletes_fields = changes
-            .iter()
-            .any(|change| change.field.is_some() && change.life == Some(KeyLifetime::Deleted));
-        for change in changes
-            .iter()
-            .filter(|change| !deletes_fields || change.field.is_some())
-        {
+        let deletes_fields =
+            changes.iter().any(|change| change.field.is_some() && change.life == Some(KeyLifetime::Deleted));
+        for change in changes.iter().filter(|change| !deletes_fields || change.field.is_some()) {
             let is_deletion = change.life == Some(KeyLifetime::Deleted);
-            let new = KeyActivity {
-                was_deleted_first: is_deletion,
-                was_deleted_last: is_deletion,
-                is_whole: !names_fields,
-            };
+            let new =
+                KeyActivity { was_deleted_first: is_deletion, was_deleted_last: is_deletion, is_whole: !names_fields };
             let touched = touched.entry(hash_of(command.database, change.key, change.field));
             let touched = touched.or_insert(new);
             touched.was_deleted_last = is_deletion;

@@ -95,10 +95,7 @@ pub async fn read_diverged_writes(
         asked => classify_deletions(&leaver.primary, fork, asked, DELETION_LOOKUP_TIMEOUT).await,
     };
     let evicts = history.has_evicted;
-    let (mut tally, mut saved) = (
-        WriteTally::new(lives.second_pass(DeletionLookup { evicts, ..answers })),
-        saved,
-    );
+    let (mut tally, mut saved) = (WriteTally::new(lives.second_pass(DeletionLookup { evicts, ..answers })), saved);
     let link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
     let mut part = BacklogRange::begin(link, fork, history.last, database).await?;
     while let Some(command) = part.next().await? {
@@ -128,11 +125,7 @@ impl BacklogRange {
         last: u64,
         database: Option<u32>,
     ) -> Result<Self, DivergedWritesError> {
-        Ok(Self {
-            stream: BacklogLink::begin(link, &fork.replid, fork.first, database).await?,
-            last,
-            is_over: false,
-        })
+        Ok(Self { stream: BacklogLink::begin(link, &fork.replid, fork.first, database).await?, last, is_over: false })
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<StreamCommand>, DivergedWritesError> {

@@ -81,21 +81,13 @@ impl DeletionLookup {
     /// Returns the result for when no instance can be queried: any deletion that may be an expiry
     /// is not attributed to a client.
     pub fn unknown() -> Self {
-        Self {
-            deletions: ByKey::default(),
-            evicts: true,
-            only_database: None,
-        }
+        Self { deletions: ByKey::default(), evicts: true, only_database: None }
     }
 
     /// Returns a result that attributes all these deletions to clients.
     pub fn all_by_clients(keys: &[DeletedKey]) -> Self {
         let by_client = |key: &DeletedKey| (key.hash(), DeletionCause::Client);
-        Self {
-            deletions: keys.iter().map(by_client).collect(),
-            evicts: false,
-            only_database: None,
-        }
+        Self { deletions: keys.iter().map(by_client).collect(), evicts: false, only_database: None }
     }
 }
 
@@ -107,12 +99,7 @@ impl DeletedKey {
 
 impl ExpiryTracker {
     pub fn new(now: Timestamp) -> Self {
-        Self {
-            now: Timestamp(now.0 + CLOCK_SKEW_MS),
-            keys: ByKey::default(),
-            questions: Vec::new(),
-            known: None,
-        }
+        Self { now: Timestamp(now.0 + CLOCK_SKEW_MS), keys: ByKey::default(), questions: Vec::new(), known: None }
     }
 
     /// Returns the keys that were deleted without an earlier write in this stream, and so must be
@@ -124,10 +111,7 @@ impl ExpiryTracker {
     /// Starts the second pass, using the lookup results.
     #[must_use]
     pub fn second_pass(self, answers: DeletionLookup) -> Self {
-        Self {
-            known: Some((self.keys, answers)),
-            ..Self::new(Timestamp(self.now.0 - CLOCK_SKEW_MS))
-        }
+        Self { known: Some((self.keys, answers)), ..Self::new(Timestamp(self.now.0 - CLOCK_SKEW_MS)) }
     }
 
     /// Processes the next command. Returns the cause if it is a deletion; any other command is
@@ -138,10 +122,8 @@ impl ExpiryTracker {
             // Redis replicates an expiry in uppercase and with a single key, so any other deletion is a client's.
             [name, key] if matches!(&**name, b"DEL" | b"UNLINK") => self.delete(database, key, None),
             [name, key, fields @ ..] if &**name == b"HDEL" => {
-                let deletions: Vec<DeletionCause> = fields
-                    .iter()
-                    .map(|field| self.delete(database, key, Some(field)))
-                    .collect();
+                let deletions: Vec<DeletionCause> =
+                    fields.iter().map(|field| self.delete(database, key, Some(field))).collect();
                 let all = [DeletionCause::Client, DeletionCause::Unclear];
                 let deletion = all.into_iter().find(|one| deletions.contains(one));
                 if deletion != Some(DeletionCause::Client) {
@@ -176,11 +158,7 @@ impl ExpiryTracker {
     fn delete(&mut self, database: Option<u32>, key: &Bytes, field: Option<&Bytes>) -> DeletionCause {
         let hash = hash_of(database, key, field.map(|field| &**field));
         let evicts = field.is_none() && self.known.as_ref().is_some_and(|(_, answers)| answers.evicts);
-        let by_client = if evicts {
-            DeletionCause::Unclear
-        } else {
-            DeletionCause::Client
-        };
+        let by_client = if evicts { DeletionCause::Unclear } else { DeletionCause::Client };
         let (deletion, after) = match self.keys.get(&hash) {
             Some(TrackedKeyState::Lives(KeyLifetime::Until(at))) if *at <= self.now.0 => {
                 (DeletionCause::Expiry, TrackedKeyState::Over)
@@ -268,11 +246,7 @@ mod tests {
             Some((asked.hash(), *deletion))
         };
         let deletions = lives.unresolved_keys().iter().filter_map(answer).collect();
-        let mut lives = lives.second_pass(DeletionLookup {
-            deletions,
-            evicts,
-            only_database: None,
-        });
+        let mut lives = lives.second_pass(DeletionLookup { deletions, evicts, only_database: None });
         let mut seen = Vec::new();
         for command in &commands {
             let words: Vec<_> = command.args.iter().map(|word| String::from_utf8_lossy(word)).collect();
@@ -292,17 +266,10 @@ mod tests {
         assert_eq!(followed(past, &[], false), "over Expiry");
         let future = "SET a 1 PXAT 9000000; DEL a";
         assert_eq!(followed(future, &[], false), "write Client");
-        assert_eq!(
-            followed("SET a 1; DEL a; INCR a; DEL a", &[], false),
-            "write Client write Client"
-        );
+        assert_eq!(followed("SET a 1; DEL a; INCR a; DEL a", &[], false), "write Client write Client");
         let relative = "SET a 1 PX 300; DEL a";
         assert_eq!(followed(relative, &[], false), "over Unclear", "Redis 6.2");
-        assert_eq!(
-            followed("INCR a; PEXPIREAT a 900000", &[], false),
-            "over over",
-            "not deleted yet"
-        );
+        assert_eq!(followed("INCR a; PEXPIREAT a 900000", &[], false), "over over", "not deleted yet");
     }
 
     #[test]
@@ -310,11 +277,7 @@ mod tests {
         let text = "APPEND a 1; UNLINK a; DEL b; DEL c";
         let answers = [("a", DeletionCause::Expiry), ("b", DeletionCause::Client)];
         assert_eq!(followed(text, &answers, false), "over Expiry Client Unclear");
-        assert_eq!(
-            followed(text, &answers, true),
-            "over Expiry Unclear Unclear",
-            "it may be evicted"
-        );
+        assert_eq!(followed(text, &answers, true), "over Expiry Unclear Unclear", "it may be evicted");
     }
 
     #[test]
@@ -325,14 +288,8 @@ mod tests {
     #[test]
     fn fields_of_hashes_expire_as_keys_do() {
         let valkey = "HSETEX h PXAT 900000 FIELDS 2 f 1 g 2; HDEL h g f; UNLINK h";
-        assert_eq!(
-            followed(valkey, &[("h", DeletionCause::Expiry)], false),
-            "over Expiry Expiry"
-        );
+        assert_eq!(followed(valkey, &[("h", DeletionCause::Expiry)], false), "over Expiry Expiry");
         let answers = [("f", DeletionCause::Expiry), ("g", DeletionCause::Client)];
-        assert_eq!(
-            followed("HDEL h f; HDEL h g; HDEL h f g", &answers, false),
-            "Expiry Client Expiry"
-        );
+        assert_eq!(followed("HDEL h f; HDEL h g; HDEL h f g", &answers, false), "Expiry Client Expiry");
     }
 }

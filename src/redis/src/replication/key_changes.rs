@@ -38,18 +38,10 @@ pub(super) fn key_changes(words: &[Bytes]) -> Vec<KeyChange<'_>> {
         changes.push(KeyChange {
             key,
             field: None,
-            life: if is_renamed && at == 0 {
-                Some(KeyLifetime::Deleted)
-            } else {
-                life
-            },
+            life: if is_renamed && at == 0 { Some(KeyLifetime::Deleted) } else { life },
         });
     }
-    changes.extend(fields.into_iter().map(|field| KeyChange {
-        key: &words[1],
-        field: Some(field),
-        life: of_fields,
-    }));
+    changes.extend(fields.into_iter().map(|field| KeyChange { key: &words[1], field: Some(field), life: of_fields }));
     changes
 }
 
@@ -111,9 +103,7 @@ fn option(options: Option<&[Bytes]>) -> Option<KeyLifetime> {
 }
 
 fn until(time: Option<&Bytes>, unit_ms: u64) -> KeyLifetime {
-    number(time).map_or(KeyLifetime::Unclear, |time| {
-        KeyLifetime::Until(time.saturating_mul(unit_ms))
-    })
+    number(time).map_or(KeyLifetime::Unclear, |time| KeyLifetime::Until(time.saturating_mul(unit_ms)))
 }
 
 fn number(word: Option<&Bytes>) -> Option<u64> {
@@ -125,23 +115,14 @@ mod tests {
     use super::*;
 
     fn shown(command: &str) -> String {
-        let words: Vec<Bytes> = command
-            .split(' ')
-            .map(|word| Bytes::copy_from_slice(word.as_bytes()))
-            .collect();
+        let words: Vec<Bytes> = command.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let text = String::from_utf8_lossy;
         let change = |change: KeyChange<'_>| {
-            let field = change
-                .field
-                .map_or_else(String::new, |field| format!(".{}", text(field)));
+            let field = change.field.map_or_else(String::new, |field| format!(".{}", text(field)));
             let life = change.life.map_or_else(String::new, |life| format!(" {life:?}"));
             format!("{}{field}{life}", text(change.key))
         };
-        key_changes(&words)
-            .into_iter()
-            .map(change)
-            .collect::<Vec<_>>()
-            .join(", ")
+        key_changes(&words).into_iter().map(change).collect::<Vec<_>>().join(", ")
     }
 
     #[test]

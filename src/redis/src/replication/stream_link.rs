@@ -103,13 +103,7 @@ impl FullSyncLink {
         let Ok(offset) = offset.parse() else {
             return Err(refusal(&reply));
         };
-        Ok(Self {
-            stream,
-            input,
-            replid: (*replid).to_owned(),
-            offset,
-            end: None,
-        })
+        Ok(Self { stream, input, replid: (*replid).to_owned(), offset, end: None })
     }
 
     /// Waits until the instance has prepared the RDB, and returns its framing. Returns `None` on a
@@ -221,10 +215,7 @@ mod tests {
         let mark = "0123456789abcdef0123456789abcdef01234567";
         assert_eq!(RdbFraming::read("$99"), Some(RdbFraming::Length(99)));
         let marked = format!("$EOF:{mark}");
-        assert_eq!(
-            RdbFraming::read(&marked).unwrap().header_line(),
-            format!("{marked}\r\n")
-        );
+        assert_eq!(RdbFraming::read(&marked).unwrap().header_line(), format!("{marked}\r\n"));
         for other in ["99", "$EOF:short", "$", "-ERR"] {
             assert_eq!(RdbFraming::read(other), None, "{other}");
         }

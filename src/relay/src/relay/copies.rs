@@ -46,22 +46,13 @@ impl Relay {
     pub(super) fn spread(&mut self, mut new: Vec<Bytes>) {
         while let Some(key) = new.pop() {
             let mut others = Vec::new();
-            if self
-                .flights
-                .touched
-                .get(&key, self.echoed)
-                .is_some_and(|writes| writes.linked > self.echoed)
-            {
+            if self.flights.touched.get(&key, self.echoed).is_some_and(|writes| writes.linked > self.echoed) {
                 let writes = self.flights.after(self.echoed).flat_map(|flight| flight.writes());
                 let linked = writes
                     .filter(|write| write.reach == WriteDependency::Linked && write.keys().any(|its| *its == key));
                 others.extend(linked.flat_map(WriteCommand::keys).cloned());
             }
-            if self
-                .applied
-                .get(&key, self.judged)
-                .is_some_and(|writes| writes.linked > self.judged)
-            {
+            if self.applied.get(&key, self.judged).is_some_and(|writes| writes.linked > self.judged) {
                 let linked = self.applied_links.iter().filter(|(_, keys)| keys.contains(&key));
                 others.extend(linked.flat_map(|(_, keys)| keys).cloned());
             }
@@ -78,12 +69,7 @@ impl Relay {
             *self.counts.conflicts.entry(command.clone()).or_default() += 1;
             self.counts.recent.truncate(RECENT_MAX - 1);
             let key = Bytes::copy_from_slice(key);
-            self.counts.recent.push_front(Conflict {
-                key,
-                command,
-                side,
-                at_ms: self.now_ms,
-            });
+            self.counts.recent.push_front(Conflict { key, command, side, at_ms: self.now_ms });
         }
         if is_whole {
             return self.unsettle(key);
@@ -98,16 +84,9 @@ impl Relay {
             RelaySide::Decider => (&self.flights.touched, self.echoed),
             RelaySide::Follower => (&self.applied, self.judged),
         };
-        let names = others
-            .get(key, since)
-            .into_iter()
-            .flat_map(|writes| writes.members_up_to(touch.score, since));
+        let names = others.get(key, since).into_iter().flat_map(|writes| writes.members_up_to(touch.score, since));
         for name in Vec::from_iter(names.map(Bytes::copy_from_slice)) {
-            self.unsettle_part(&KeyTouch::new(
-                key,
-                KeyPart::Member(MemberType::SortedSet, name),
-                touch.way,
-            ));
+            self.unsettle_part(&KeyTouch::new(key, KeyPart::Member(MemberType::SortedSet, name), touch.way));
         }
     }
 
@@ -167,13 +146,7 @@ impl Relay {
     ) {
         let number = self.asked.0 + 1;
         self.asked = (number, self.now_ms);
-        let request = CopyRequest {
-            relay: self.first[0].stamp.relay,
-            number,
-            keys,
-            includes_big,
-            members,
-        };
+        let request = CopyRequest { relay: self.first[0].stamp.relay, number, keys, includes_big, members };
         self.questions.insert(number, (request.clone(), None));
         self.orders.push(RelayOrder::RequestCopies(request));
     }
@@ -250,8 +223,7 @@ impl Relay {
             let writes = self.flights.after(self.echoed).flat_map(|flight| flight.writes());
             let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains_key(key)));
             for write in writes.filter_map(|write| write.filter(|touch| in_flight.contains_key(&touch.key))) {
-                self.to_follower
-                    .push_write(&write, in_flight.get(&write.touches[0].key).copied().flatten());
+                self.to_follower.push_write(&write, in_flight.get(&write.touches[0].key).copied().flatten());
             }
         }
         self.flush_to_follower();
@@ -265,10 +237,7 @@ impl Relay {
 
     /// Whether all of the follower's writes to `key` since the fence are known and can be replayed.
     pub(super) fn can_copy(&self, key: &[u8], value: &KeyDump) -> bool {
-        let (flying, applied) = (
-            self.flights.touched.get(key, self.echoed),
-            self.applied.get(key, self.judged),
-        );
+        let (flying, applied) = (self.flights.touched.get(key, self.echoed), self.applied.get(key, self.judged));
         let is_unclear = flying.is_some_and(|writes| writes.linked.max(writes.doubtful) > self.echoed);
         let may_return = applied.is_some_and(|writes| writes.may_return > self.judged);
         // The decider may still create an absent key before an in-flight expiry time arrives, or give it the expiry

@@ -24,10 +24,7 @@ impl Relay {
                 }
                 _ => None,
             });
-            if fence
-                .and_then(|number| self.questions.get(&number))
-                .is_some_and(|(_, values)| values.is_none())
-            {
+            if fence.and_then(|number| self.questions.get(&number)).is_some_and(|(_, values)| values.is_none()) {
                 break;
             }
             let Some(unit) = self.waiting.pop_front() else { break };
@@ -59,10 +56,7 @@ impl Relay {
         }
         // The follower has lost these writes, but may have received them back while it was the decider.
         let is_lost = |mark: &RelayMark| self.histories[1].shared_until(&mark.id, mark.applied) < Some(mark.applied);
-        if !self.straddled.is_empty()
-            && unit
-                .mark()
-                .is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
+        if !self.straddled.is_empty() && unit.mark().is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
         {
             for item in &unit.items {
                 if let StreamItem::Write(write) = item {
@@ -103,10 +97,7 @@ impl Relay {
                 _ => {}
             }
         }
-        if let Some(sent_ms) = is_own
-            .then(|| self.to_decider.confirm(stamp.batch, self.now_ms))
-            .flatten()
-        {
+        if let Some(sent_ms) = is_own.then(|| self.to_decider.confirm(stamp.batch, self.now_ms)).flatten() {
             if self.flights.has_any(self.echoed) {
                 self.stale_since_ms.get_or_insert(self.now_ms);
             }
@@ -209,10 +200,8 @@ impl Relay {
             meeting(touch) == WriteOverlap::Independent || meeting(touch).is_conflict() && !harms(touch)
         };
         let is_overwritten = |touch: &KeyTouch| self.is_overwritten(touch, end);
-        let (applied, overwritten) = (
-            write.filter(|touch| is_applied(touch) && !is_overwritten(touch)),
-            write.filter(is_overwritten),
-        );
+        let (applied, overwritten) =
+            (write.filter(|touch| is_applied(touch) && !is_overwritten(touch)), write.filter(is_overwritten));
         for (touch, overlap) in conflicts {
             self.conflict(touch, overlap == WriteOverlap::Conflict, write, RelaySide::Decider);
         }
@@ -260,13 +249,7 @@ impl Relay {
         let sets_value = !write.is_deletion() && write.touches.iter().all(KeyTouch::replaces_key);
         let may_return = (is_fresh || !write.keys().any(has_later)) && (self.filling() == FillMode::No || sets_value);
         if may_return && write.split_by_arg_limit().is_some() {
-            self.to_follower.push(BatchStep::Run(
-                RelaySignal::Own {
-                    basis: end,
-                    at_ms: at_ms.max(1),
-                }
-                .command(),
-            ));
+            self.to_follower.push(BatchStep::Run(RelaySignal::Own { basis: end, at_ms: at_ms.max(1) }.command()));
             self.to_follower.push_write(write, expiry);
             self.to_follower.push(BatchStep::Run(RelaySignal::End.command()));
             write.keys().for_each(|key| self.expect_return(key, end));
@@ -290,10 +273,7 @@ impl Relay {
     }
 
     fn count_if_straddled(&mut self, write: &WriteCommand, end: u64) {
-        let straddled = self
-            .straddled
-            .iter_mut()
-            .find(|batch| end > batch.kept.start && end <= batch.kept.end);
+        let straddled = self.straddled.iter_mut().find(|batch| end > batch.kept.start && end <= batch.kept.end);
         let Some(commands) = straddled.and_then(|batch| batch.commands.as_mut()) else {
             return;
         };

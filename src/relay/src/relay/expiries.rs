@@ -36,11 +36,7 @@ impl Relay {
     /// Returns the step that tells the other side of the eviction at offset `basis`.
     pub(super) fn eviction(&mut self, key: &Bytes, basis: u64) -> BatchStep {
         self.return_credits = (self.return_credits + 1).min(RETURN_CREDITS_MAX);
-        BatchStep::Evict {
-            key: key.clone(),
-            basis,
-            may_return: self.return_credits > 0,
-        }
+        BatchStep::Evict { key: key.clone(), basis, may_return: self.return_credits > 0 }
     }
 
     pub(super) fn count_returned_key(&mut self) {
@@ -73,11 +69,7 @@ impl Relay {
         self.unwatch(key);
         let since = self.echoed;
         // The hash may have expired with its last field, and order-dependent writes depend on whether it exists.
-        let is_ordered = self
-            .flights
-            .touched
-            .get(key, since)
-            .is_some_and(|writes| writes.ordered > since);
+        let is_ordered = self.flights.touched.get(key, since).is_some_and(|writes| writes.ordered > since);
         if is_ordered || self.flights.is_linked_from(key, since + 1) {
             self.unsettle(key);
         }
@@ -95,11 +87,7 @@ impl Relay {
                 self.unsettle_part(&touch);
                 continue;
             }
-            let step = if is_written {
-                FieldStep::SendBack(end)
-            } else {
-                FieldStep::Expire(end)
-            };
+            let step = if is_written { FieldStep::SendBack(end) } else { FieldStep::Expire(end) };
             self.to_follower.push(BatchStep::Fields(step, key.clone(), vec![field]));
             self.applied.add_touch(&touch, end);
             self.applied.entry(key, end).may_return = end;
@@ -115,9 +103,8 @@ impl Relay {
         let is_spilled = self.flights.may_have_written(key);
         let last = writes.map_or(0, |writes| writes.written).max(since);
         let whole = KeyTouch::new(key, KeyPart::Whole, AccessKind::Changes);
-        let (is_linked, is_deleted) = writes.map_or((false, false), |writes| {
-            (writes.linked > since, writes.deleted == last && last > since)
-        });
+        let (is_linked, is_deleted) =
+            writes.map_or((false, false), |writes| (writes.linked > since, writes.deleted == last && last > since));
         let is_replaced =
             place == ExpiryPosition::Before && self.flights.overlap(&whole, since) == WriteOverlap::Covered;
         // A key that expires right after it was sent back would do so again: the decider's clock is ahead.
@@ -166,10 +153,7 @@ impl Relay {
     /// Forwards an expiry that was left to a pending copy, because a client of the follower has
     /// since set an expiry time on the key.
     pub(super) fn expire_if_held(&mut self, key: &Bytes) {
-        let held = self
-            .applied
-            .get(key, self.judged)
-            .map_or(0, |writes| writes.held_expiry);
+        let held = self.applied.get(key, self.judged).map_or(0, |writes| writes.held_expiry);
         if held > self.judged {
             self.applied.entry(key, held).held_expiry = 0;
             self.to_follower.push(BatchStep::Expire(key.clone(), held));
@@ -181,8 +165,7 @@ impl Relay {
     /// Records that the follower may write `key` as its own write, in the batch that covers offset
     /// `end`.
     pub(super) fn expect_return(&mut self, key: &Bytes, end: u64) {
-        self.applied
-            .add_touch(&KeyTouch::new(key, KeyPart::Whole, AccessKind::Changes), end);
+        self.applied.add_touch(&KeyTouch::new(key, KeyPart::Whole, AccessKind::Changes), end);
         self.applied.entry(key, end).may_return = end;
     }
 }

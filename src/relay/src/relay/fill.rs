@@ -161,19 +161,10 @@ impl Relay {
             && self.unsettled.unfilled() < UNSETTLED_MAX
             && self.may_ask()
         {
-            let count = self
-                .fill
-                .queue
-                .len()
-                .min(self.fill.request_keys)
-                .min(self.limits.keys_per_request);
+            let count = self.fill.queue.len().min(self.fill.request_keys).min(self.limits.keys_per_request);
             let keys = self.fill.queue.drain(..count).collect();
             self.put_question(keys, false, None);
-            self.fill.asked.push_back(Request {
-                number: self.asked.0,
-                keys: count as u64,
-                asked_ms: self.now_ms,
-            });
+            self.fill.asked.push_back(Request { number: self.asked.0, keys: count as u64, asked_ms: self.now_ms });
         }
     }
 

@@ -152,20 +152,13 @@ impl InFlightQueue {
                     self.touched.add(write, end);
                     let is_doubtful =
                         was_sent || matches!(author, WriteOrigin::FormerDecider | WriteOrigin::Stranded { .. });
-                    for key in write
-                        .keys()
-                        .filter(|_| matches!(author, WriteOrigin::Relay { at_ms: 1.., .. }))
-                    {
+                    for key in write.keys().filter(|_| matches!(author, WriteOrigin::Relay { at_ms: 1.., .. })) {
                         self.touched.entry(key, end).restored = end;
                     }
                     let is_returned = matches!(author, WriteOrigin::Relay { at_ms: 0, .. });
                     for key in write.keys().filter(|_| is_doubtful || is_returned) {
                         let writes = self.touched.entry(key, end);
-                        *if is_doubtful {
-                            &mut writes.doubtful
-                        } else {
-                            &mut writes.returned
-                        } = end;
+                        *if is_doubtful { &mut writes.doubtful } else { &mut writes.returned } = end;
                     }
                 }
                 OutgoingItem::Expiry(key, _) => self.touched.entry(key, end).expired = end,
@@ -244,20 +237,14 @@ impl InFlightQueue {
     }
 
     pub(super) fn has_expiry(&self, key: &[u8], echoed: u64) -> bool {
-        self.touched
-            .get(key, echoed)
-            .is_some_and(|writes| writes.expired > echoed)
-            || self.expired.has(key)
+        self.touched.get(key, echoed).is_some_and(|writes| writes.expired > echoed) || self.expired.has(key)
     }
 
     /// Returns the last removals of `key`, as far as they are after offset `since`.
     pub(super) fn removals(&self, key: &[u8], since: u64) -> Removals {
         let recent = self.touched.get(key, since).map(|writes| writes.removals);
         let [recent, spilled] = [recent, self.removals.get(key).copied()].map(Option::unwrap_or_default);
-        Removals {
-            any: recent.any.max(spilled.any),
-            timed_out: recent.timed_out.max(spilled.timed_out),
-        }
+        Removals { any: recent.any.max(spilled.any), timed_out: recent.timed_out.max(spilled.timed_out) }
     }
 
     /// Whether `key` is known to have had an expiry time since offset `echoed`.
@@ -267,10 +254,7 @@ impl InFlightQueue {
 
     /// Whether another key may be derived from `key` in or after the unit that ends at offset `end`.
     pub(super) fn is_linked_from(&self, key: &[u8], end: u64) -> bool {
-        self.touched
-            .get(key, end - 1)
-            .is_some_and(|writes| writes.linked >= end)
-            || self.linked.has(key)
+        self.touched.get(key, end - 1).is_some_and(|writes| writes.linked >= end) || self.linked.has(key)
     }
 
     pub(super) fn has_any(&self, echoed: u64) -> bool {
@@ -292,8 +276,7 @@ impl InFlightQueue {
 
     /// Returns the in-memory units that end after offset `byte`.
     pub(super) fn after(&self, byte: u64) -> impl Iterator<Item = &Arc<InFlightUnit>> {
-        self.queue
-            .range(self.queue.partition_point(|flight| flight.end <= byte)..)
+        self.queue.range(self.queue.partition_point(|flight| flight.end <= byte)..)
     }
 
     pub(super) fn release(&mut self, echoed: u64) {
@@ -303,14 +286,7 @@ impl InFlightQueue {
         }
         self.touched.sweep(echoed);
         if self.is_spilled() && self.spilled_to <= echoed {
-            (
-                self.spilled_to,
-                self.written,
-                self.expired,
-                self.linked,
-                self.removals,
-                self.timed,
-            ) = Default::default();
+            (self.spilled_to, self.written, self.expired, self.linked, self.removals, self.timed) = Default::default();
         }
     }
 }

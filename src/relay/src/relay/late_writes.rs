@@ -114,18 +114,10 @@ impl Relay {
         };
         let Some(whole) = rest else { return };
         let (superseded, rest) = (whole.filter(is_superseded), whole.filter(|touch| !is_superseded(touch)));
-        superseded
-            .iter()
-            .flat_map(WriteCommand::keys)
-            .for_each(|key| self.drop_write(key, end));
+        superseded.iter().flat_map(WriteCommand::keys).for_each(|key| self.drop_write(key, end));
         let Some(rest) = rest else { return };
         let is_under = |touch: &&KeyTouch| self.fate(touch, context) == Fate::AppliedUnderNewer;
-        let undone = |touch| {
-            (
-                touch,
-                self.rival_log.undone_by(touch, |end| self.is_newer(end, context)),
-            )
-        };
+        let undone = |touch| (touch, self.rival_log.undone_by(touch, |end| self.is_newer(end, context)));
         let undone = Vec::from_iter(rest.touches.iter().filter(is_under).map(undone));
         let replacing = rest.touches.iter().filter(|touch| touch.overwrites());
         replacing.for_each(|touch| self.sent_old.add_touch(touch, end));
@@ -159,10 +151,7 @@ impl Relay {
             if previous.replace(key) == Some(key) {
                 continue;
             }
-            let (flying, is_spilled) = (
-                self.flights.touched.get(key, self.echoed),
-                self.flights.may_have_written(key),
-            );
+            let (flying, is_spilled) = (self.flights.touched.get(key, self.echoed), self.flights.may_have_written(key));
             let is_needed = is_spilled || flying.is_some_and(|writes| writes.overwritten > self.echoed);
             // A write that the follower restores would be applied twice. An earlier relay may have had it restored.
             let is_restored = match end <= self.first[1].applied {

@@ -80,12 +80,7 @@ impl ExpiryTimes {
     /// Returns the time that `key` had after the write that ends at offset `end`, or `None` if it is
     /// gone and had none that is known.
     pub(super) fn after(&self, key: &[u8], end: u64) -> Option<KeyExpiry> {
-        let removed = self
-            .removed
-            .get(key)
-            .into_iter()
-            .flatten()
-            .find(|(offset, _)| *offset > end);
+        let removed = self.removed.get(key).into_iter().flatten().find(|(offset, _)| *offset > end);
         removed.map(|(_, time)| *time).or_else(|| self.times.get(key).copied())
     }
 

@@ -15,52 +15,25 @@ use crate::signal::KeyExpiry;
 const MEMBERS_PER_KEY: usize = 4;
 
 fn command(name: &'static str, key: &Bytes, args: impl IntoIterator<Item = Bytes>) -> Option<WriteCommand> {
-    let words = Vec::from_iter(
-        [Bytes::from_static(name.as_bytes()), key.clone()]
-            .into_iter()
-            .chain(args),
-    );
+    let words = Vec::from_iter([Bytes::from_static(name.as_bytes()), key.clone()].into_iter().chain(args));
     WriteCommand::of(words).filter(|write| write.args.len() > 2 || name == "PERSIST")
 }
 
 /// Returns the commands that give these members their values. Removals come last, so that the key
 /// does not vanish in between.
 fn commands(key: &Bytes, kind: MemberType, members: &[(Bytes, Option<MemberValue>)]) -> Vec<WriteCommand> {
-    let present = || {
-        members
-            .iter()
-            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
-    };
+    let present = || members.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
     let (add, remove, args): (_, _, Vec<Bytes>) = match kind {
         MemberType::Set => ("SADD", "SREM", present().map(|(name, _)| name).collect()),
-        MemberType::SortedSet => (
-            "ZADD",
-            "ZREM",
-            present().flat_map(|(name, its)| [its.value, name]).collect(),
-        ),
-        _ => (
-            "HSET",
-            "HDEL",
-            present().flat_map(|(name, its)| [name, its.value]).collect(),
-        ),
+        MemberType::SortedSet => ("ZADD", "ZREM", present().flat_map(|(name, its)| [its.value, name]).collect()),
+        _ => ("HSET", "HDEL", present().flat_map(|(name, its)| [name, its.value]).collect()),
     };
-    let times = present()
-        .filter(|(_, its)| its.expiry != KeyExpiry::NEVER)
-        .map(|(name, its)| {
-            command(
-                "HPEXPIREAT",
-                key,
-                [its.expiry.0.to_string().into(), "FIELDS".into(), "1".into(), name],
-            )
-        });
+    let times = present().filter(|(_, its)| its.expiry != KeyExpiry::NEVER).map(|(name, its)| {
+        command("HPEXPIREAT", key, [its.expiry.0.to_string().into(), "FIELDS".into(), "1".into(), name])
+    });
     let absent = members.iter().filter(|(_, value)| value.is_none());
     let removal = command(remove, key, absent.map(|(name, _)| name.clone()));
-    [command(add, key, args)]
-        .into_iter()
-        .chain(times)
-        .chain([removal])
-        .flatten()
-        .collect()
+    [command(add, key, args)].into_iter().chain(times).chain([removal]).flatten().collect()
 }
 
 impl Relay {
@@ -75,8 +48,7 @@ impl Relay {
         // removed them from the follower.
         let in_flight = self.flights.touched.get(&key, self.echoed).into_iter();
         let names = in_flight.flat_map(|writes| writes.member_names(self.echoed));
-        self.unsettled
-            .queue_members(&key, names.map(Bytes::copy_from_slice).collect());
+        self.unsettled.queue_members(&key, names.map(Bytes::copy_from_slice).collect());
         Some((key, kind))
     }
 
@@ -139,11 +111,8 @@ impl Relay {
                 && flying.is_some_and(|writes| writes.may_remove_score(Score::parse(&its.value), since))
         };
         let left = names.split_off(values.len().min(names.len()));
-        let members = Vec::from_iter(
-            names
-                .into_iter()
-                .zip(values.into_iter().map(|value| value.filter(|its| !is_swept(its)))),
-        );
+        let members =
+            Vec::from_iter(names.into_iter().zip(values.into_iter().map(|value| value.filter(|its| !is_swept(its)))));
         let time = match expiry {
             KeyExpiry::NEVER => command("PERSIST", key, []),
             _ => command("PEXPIREAT", key, [expiry.0.to_string().into()]),
@@ -160,15 +129,11 @@ impl Relay {
         };
         let expiry = self.replay_expiry(key, expiry != KeyExpiry::NEVER);
         let writes = self.flights.after(since).flat_map(|flight| flight.writes());
-        for write in writes
-            .filter(|_| flying.is_some())
-            .filter_map(|write| write.filter(is_replayed))
-        {
+        for write in writes.filter(|_| flying.is_some()).filter_map(|write| write.filter(is_replayed)) {
             self.to_follower.push_write(&write, expiry);
             // A client's removal may commute with the copy, but not with the addition that is replayed after it.
             self.applied.add(&write, end);
         }
-        self.unsettled
-            .on_members_copied(key, Some(left).filter(|left| !left.is_empty()), end);
+        self.unsettled.on_members_copied(key, Some(left).filter(|left| !left.is_empty()), end);
     }
 }

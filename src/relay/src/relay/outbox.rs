@@ -87,10 +87,7 @@ impl Outbox {
 
     /// Whether a write is open or in flight that the other side may refuse, and so leave its key unsettled.
     pub(super) fn may_be_refused(&self) -> bool {
-        let oldest = self
-            .sent
-            .front()
-            .map_or(self.mark.stamp.batch + 1, |(batch, ..)| *batch);
+        let oldest = self.sent.front().map_or(self.mark.stamp.batch + 1, |(batch, ..)| *batch);
         self.refusable.is_some_and(|batch| batch >= oldest)
     }
 
@@ -116,11 +113,7 @@ impl Outbox {
         self.sent.push_back((self.mark.stamp.batch, bytes, now_ms));
         (self.sent_bytes, self.sent_ms) = (self.sent_bytes + bytes, now_ms);
         first.append(&mut self.steps);
-        Batch {
-            expected_stamp: behind,
-            mark: self.mark.clone(),
-            steps: first,
-        }
+        Batch { expected_stamp: behind, mark: self.mark.clone(), steps: first }
     }
 
     /// Records that a batch has appeared in the stream, and returns its send time.
@@ -179,10 +172,7 @@ mod tests {
     fn a_backlog_fills_the_link_and_no_batch_is_late() {
         for (mbit, round_trip_ms) in [(1, 30), (10, 30), (10, 150), (100, 150), (500, 30)] {
             let (percent, longest_ms) = send_backlog(mbit * 125, round_trip_ms);
-            assert!(
-                percent >= 85 && longest_ms < 1_000,
-                "{mbit} Mbit/s: {percent} %, {longest_ms} ms"
-            );
+            assert!(percent >= 85 && longest_ms < 1_000, "{mbit} Mbit/s: {percent} %, {longest_ms} ms");
         }
     }
 }

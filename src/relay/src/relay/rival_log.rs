@@ -111,22 +111,11 @@ impl RivalLog {
         };
         let is_newer = |(end, _): &Place| is_newer(*end);
         match member_of(reset) {
-            Some(name) => log
-                .members
-                .get(name)
-                .into_iter()
-                .flatten()
-                .rev()
-                .copied()
-                .take_while(is_newer)
-                .collect(),
+            Some(name) => log.members.get(name).into_iter().flatten().rev().copied().take_while(is_newer).collect(),
             None => {
                 let newer = log.writes.iter().rev().take_while(|(place, _)| is_newer(place));
                 let is_undone = |other: &KeyTouch| reset.part == KeyPart::Whole || other.part != KeyPart::Time;
-                newer
-                    .filter(|(_, write)| is_undone(&write.touches[0]))
-                    .map(|(place, _)| *place)
-                    .collect()
+                newer.filter(|(_, write)| is_undone(&write.touches[0])).map(|(place, _)| *place).collect()
             }
         }
     }

@@ -53,13 +53,8 @@ impl UnitClassifier {
 
     pub(super) fn classify(&mut self, unit: StreamUnit, decider: &SideHistory, written_ms: u64) -> ClassifiedUnit {
         let before = self.seen;
-        let shared = unit
-            .mark()
-            .map(|mark| (decider.shared_until(&mark.id, mark.applied), mark.applied));
-        let (is_batch, is_kept) = (
-            shared.is_some(),
-            shared.is_none_or(|(shared, applied)| shared == Some(applied)),
-        );
+        let shared = unit.mark().map(|mark| (decider.shared_until(&mark.id, mark.applied), mark.applied));
+        let (is_batch, is_kept) = (shared.is_some(), shared.is_none_or(|(shared, applied)| shared == Some(applied)));
         // Resend a batch only if it is known to be lost: the decider may already have its writes.
         let mut is_lost = unit.mark().is_some_and(|mark| decider.has_lost(&mark.id, mark.applied));
         self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
@@ -90,10 +85,7 @@ impl UnitClassifier {
                         }
                         StreamItem::Signal(RelaySignal::Differs(key)) => doubted.push(key),
                         StreamItem::Signal(RelaySignal::Own { basis, at_ms }) => {
-                            own = Some(WriteOrigin::Relay {
-                                basis: basis.min(self.seen),
-                                at_ms,
-                            });
+                            own = Some(WriteOrigin::Relay { basis: basis.min(self.seen), at_ms });
                         }
                         StreamItem::Signal(RelaySignal::End) => own = None,
                         StreamItem::Signal(RelaySignal::Copies) => is_lost = false,
@@ -116,17 +108,8 @@ impl UnitClassifier {
                 doubted.push(key.clone());
             }
         }
-        let flight = InFlightUnit {
-            end: unit.end,
-            seen: self.seen,
-            written_ms,
-            items,
-        };
-        ClassifiedUnit {
-            flight,
-            doubted,
-            lost_behind: (!is_kept).then_some(before),
-        }
+        let flight = InFlightUnit { end: unit.end, seen: self.seen, written_ms, items };
+        ClassifiedUnit { flight, doubted, lost_behind: (!is_kept).then_some(before) }
     }
 }
 
@@ -155,11 +138,8 @@ impl Relay {
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
         let archived = unit.mark().and_then(|mark| self.take_archived(mark));
-        let ClassifiedUnit {
-            mut flight,
-            mut doubted,
-            lost_behind,
-        } = self.scout.classify(unit, &self.histories[0], written_ms);
+        let ClassifiedUnit { mut flight, mut doubted, lost_behind } =
+            self.scout.classify(unit, &self.histories[0], written_ms);
         self.scouted = flight.end;
         let is_exact = archived.is_some();
         if let Some(writes) = archived {
@@ -179,18 +159,11 @@ impl Relay {
         }
         let was_sent = flight.end <= self.first[0].applied;
         if let Some(behind) = lost_behind {
-            self.take_lost_batch(
-                &flight,
-                behind,
-                mark.is_some_and(|(.., filling)| filling != FillMode::No),
-                is_exact,
-            );
+            self.take_lost_batch(&flight, behind, mark.is_some_and(|(.., filling)| filling != FillMode::No), is_exact);
         }
         let mut beaten = Beaten::default();
         if was_sent {
-            flight
-                .writes()
-                .for_each(|write| self.sent_before.add(write, flight.end));
+            flight.writes().for_each(|write| self.sent_before.add(write, flight.end));
         } else {
             flight.items.retain_mut(|item| self.keep_unbeaten(item, &mut beaten));
         }
@@ -213,9 +186,7 @@ impl Relay {
             }
         }
         // A later write of the unit may have unsettled the source of an earlier one.
-        self.spread(Vec::from_iter(
-            linked.into_iter().filter(|key| self.unsettled.awaits_copy(key)),
-        ));
+        self.spread(Vec::from_iter(linked.into_iter().filter(|key| self.unsettled.awaits_copy(key))));
         doubted.iter().for_each(|key| self.unsettle(key));
         if self.flights.bytes() > self.limits.flight_bytes {
             self.flights.spill().iter().for_each(|key| self.unsettle(key));
@@ -277,9 +248,7 @@ impl Relay {
     /// For the first batch that reaches past the decider's fork, returns the lost part of its writes, if an archive has that.
     fn take_archived(&mut self, batch: &RelayMark) -> Option<Vec<WriteCommand>> {
         let history = &self.histories[0];
-        let fork = history
-            .shared_until(&batch.id, batch.applied)
-            .filter(|fork| *fork < batch.applied)?;
+        let fork = history.shared_until(&batch.id, batch.applied).filter(|fork| *fork < batch.applied)?;
         let archived = self.after_fork.take_if(|archived| archived.range.start == fork)?;
         // The archive is of the follower's last history, which may have branched off that of the batch.
         let is_in_archive = history.left_since(&batch.id).all(|later| later.offset >= batch.applied);
@@ -314,10 +283,11 @@ impl Relay {
         self.flights.touched.get(&touch.key, since).is_some_and(|writes| {
             let last = writes.last_reset_of(touch);
             // A write that has no note yet is new, unless it has waited to be sent.
-            let is_later = self.follower_times.latest_ms(last).map_or(
-                last > self.sent || self.sent_old.get(&touch.key, last.saturating_sub(1)).is_none(),
-                |ms| ms > at_ms,
-            );
+            let is_later =
+                self.follower_times.latest_ms(last).map_or(
+                    last > self.sent || self.sent_old.get(&touch.key, last.saturating_sub(1)).is_none(),
+                    |ms| ms > at_ms,
+                );
             last > since && writes.linked <= since && is_later
         })
     }
@@ -339,9 +309,7 @@ impl Relay {
         let is_unknown = |key: &[u8]| self.began_at.is_none() && self.flights.may_have_written(key);
         let is_beaten = |touch: &KeyTouch| {
             let writes = self.flights.touched.get(&touch.key, self.echoed);
-            let last = writes
-                .map(|writes| writes.last_rival_of(touch))
-                .filter(|last| *last > older);
+            let last = writes.map(|writes| writes.last_rival_of(touch)).filter(|last| *last > older);
             let written_ms = last.map(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms));
             written_ms.is_some_and(|written_ms| written_ms > at_ms + DELAYED_AFTER_MS)
                 || is_unknown(&touch.key)
@@ -353,17 +321,9 @@ impl Relay {
         let beaten = write.filter(is_beaten).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_beaten(touch));
         so_far.has_any = true;
-        so_far.resets.extend(
-            beaten
-                .touches
-                .iter()
-                .filter(|touch| touch.replaces_key())
-                .map(|touch| touch.key.clone()),
-        );
+        so_far.resets.extend(beaten.touches.iter().filter(|touch| touch.replaces_key()).map(|touch| touch.key.clone()));
         beaten.keys().for_each(|key| self.unsettle(key));
-        self.give_up(side, &beaten, |relay, touch| {
-            relay.has_follower_reset(touch, older, at_ms)
-        });
+        self.give_up(side, &beaten, |relay, touch| relay.has_follower_reset(touch, older, at_ms));
         rest.map(|rest| *write = rest).is_some()
     }
 
@@ -403,15 +363,9 @@ impl Relay {
         write.keys().for_each(|key| self.unwatch(key));
         let timed = write.touches.iter().filter(|touch| touch.part == KeyPart::Time);
         timed.for_each(|touch| self.expire_if_held(&touch.key));
-        let overlaps = write
-            .touches
-            .iter()
-            .map(|touch| (touch, self.applied.overlap(touch, self.judged)));
+        let overlaps = write.touches.iter().map(|touch| (touch, self.applied.overlap(touch, self.judged)));
         let met = Vec::from_iter(overlaps.filter(|(_, overlap)| *overlap != WriteOverlap::Independent));
-        for (touch, overlap) in met
-            .iter()
-            .filter(|_| !defects::is_on(Mutation::CrossingWritesUnnoticed))
-        {
+        for (touch, overlap) in met.iter().filter(|_| !defects::is_on(Mutation::CrossingWritesUnnoticed)) {
             let replaces_key = |writes: &KeyWrites| writes.replaced > self.judged;
             let is_whole = *overlap == WriteOverlap::Conflict
                 || self.applied.get(&touch.key, self.judged).is_some_and(replaces_key);

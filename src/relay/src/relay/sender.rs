@@ -36,8 +36,7 @@ pub(super) struct WriteContext {
 
 impl Relay {
     pub(super) fn is_current(&self) -> bool {
-        self.last_echo
-            .is_some_and(|(sent_ms, _)| self.now_ms.abs_diff(sent_ms) < CURRENT_MS)
+        self.last_echo.is_some_and(|(sent_ms, _)| self.now_ms.abs_diff(sent_ms) < CURRENT_MS)
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -46,12 +45,8 @@ impl Relay {
 
     /// Whether writes wait for more than the lookup of their expiry times.
     pub(super) fn has_backlog(&self) -> bool {
-        let is_held = |flight: &InFlightUnit| {
-            flight
-                .items
-                .iter()
-                .any(|item| self.held_since_ms(flight, item).is_some())
-        };
+        let is_held =
+            |flight: &InFlightUnit| flight.items.iter().any(|item| self.held_since_ms(flight, item).is_some());
         let first = self.flights.after(self.sent).next();
         self.backlog_start().is_some() || first.is_some_and(|flight| self.times.covers(flight) || is_held(flight))
     }
@@ -125,9 +120,8 @@ impl Relay {
         let is_due = self.now_ms.abs_diff(self.to_decider.sent_ms) >= pause_ms;
         // Flush even without steps: dropped writes count as in flight until a batch that covers them is echoed.
         let has_flights = self.flights.has_between(self.to_decider.mark.applied, self.sent);
-        let is_first = self
-            .began_at
-            .is_some_and(|began_at| (self.to_decider.mark.applied + 1..=self.sent).contains(&began_at));
+        let is_first =
+            self.began_at.is_some_and(|began_at| (self.to_decider.mark.applied + 1..=self.sent).contains(&began_at));
         if self.to_decider.has_steps()
             || has_flights
             || is_first
@@ -170,14 +164,10 @@ impl Relay {
         if !write.touches.iter().any(|touch| is_lost(self, touch)) {
             return Some(write.clone());
         }
-        let lost = write
-            .filter(|touch| is_lost(self, touch))
-            .unwrap_or_else(|| write.clone());
+        let lost = write.filter(|touch| is_lost(self, touch)).unwrap_or_else(|| write.clone());
         let rest = write.filter(|touch| !is_lost(self, touch));
         lost.keys().for_each(|key| self.drop_write(key, context.end));
-        self.give_up(context.origin.side(), &lost, |relay, touch| {
-            relay.is_replaced(touch, context)
-        });
+        self.give_up(context.origin.side(), &lost, |relay, touch| relay.is_replaced(touch, context));
         rest
     }
 
@@ -207,14 +197,8 @@ impl Relay {
         let is_linked = self.flights.is_linked_from(key, end);
         let rivals = self.rivals.get(key, seen);
         let is_replaced_there = rivals.is_some_and(|rivals| self.is_newer(rivals.replaced, context));
-        let is_replaced_here = || {
-            is_linked
-                || self
-                    .flights
-                    .touched
-                    .get(key, end)
-                    .is_some_and(|writes| writes.replaced > end)
-        };
+        let is_replaced_here =
+            || is_linked || self.flights.touched.get(key, end).is_some_and(|writes| writes.replaced > end);
         self.flights.removals(key, end).timed_out > end && !is_linked || is_replaced_there && is_replaced_here()
     }
 
@@ -252,8 +236,7 @@ impl Relay {
                     self.to_decider.push(BatchStep::Probe(key.clone()))
                 }
                 OutgoingItem::FieldExpiry(key, fields) => {
-                    self.to_decider
-                        .push(BatchStep::Fields(FieldStep::Probe, key.clone(), fields.clone()));
+                    self.to_decider.push(BatchStep::Fields(FieldStep::Probe, key.clone(), fields.clone()));
                 }
                 // A deletion without a note may be an expiry, which must not remove what the decider wrote meanwhile.
                 OutgoingItem::Unnoted(key) if self.rivals.get(key, seen).is_some() => self.unsettle(key),
@@ -278,8 +261,7 @@ impl Relay {
         };
         let left = commands.get_mut(&write.touches[0].key[..]).filter(|left| **left > 0);
         // Expiry times are not counted, because the follower's script sets some of its own.
-        left.map(|left| *left -= usize::from(write.touches[0].part != KeyPart::Time))
-            .is_some()
+        left.map(|left| *left -= usize::from(write.touches[0].part != KeyPart::Time)).is_some()
     }
 
     fn send_write(&mut self, write: &WriteCommand, context: WriteContext) {
@@ -311,11 +293,7 @@ impl Relay {
             _ if self.flights.is_linked_from(key, end) => {
                 let expires =
                     had_time() || removals.timed_out > end || time.is_some_and(|time| time != KeyExpiry::NEVER);
-                if counts && expires {
-                    KeyExpiry::MISSING
-                } else {
-                    KeyExpiry::NEVER
-                }
+                if counts && expires { KeyExpiry::MISSING } else { KeyExpiry::NEVER }
             }
             // Do not create the key: its later deletion may lose against a newer write, and a
             // counter would never expire.
@@ -378,24 +356,12 @@ mod tests {
 
     /// Returns the keys that a second read queues for the decider, of one write on each side of the first mark.
     fn reread_keys(flushes: bool) -> Vec<Bytes> {
-        let side = ObservedSide {
-            is_empty: true,
-            ..ObservedSide::default()
-        };
-        let roles = DesiredRoles {
-            flush: u64::from(flushes),
-            ..DesiredRoles::default()
-        };
+        let side = ObservedSide { is_empty: true, ..ObservedSide::default() };
+        let roles = DesiredRoles { flush: u64::from(flushes), ..DesiredRoles::default() };
         let start = StartPlan::plan(&[side.clone(), side], roles, None, 1, 0).unwrap();
-        let first_mark = StreamUnit {
-            end: 200,
-            items: vec![StreamItem::Mark(Box::new(start.marks[1].clone()))],
-        };
+        let first_mark = StreamUnit { end: 200, items: vec![StreamItem::Mark(Box::new(start.marks[1].clone()))] };
         let stream = [write("before", 100), first_mark, write("after", 300)];
-        let limits = RelayLimits {
-            flight_bytes: 0,
-            ..RelayLimits::default()
-        };
+        let limits = RelayLimits { flight_bytes: 0, ..RelayLimits::default() };
         let mut relay = Relay::new(start, Vec::new(), limits, 0);
         for unit in stream.clone() {
             relay.on_follower_unit(unit, 0);

@@ -118,8 +118,7 @@ impl UnsettledKeys {
     }
 
     pub(super) fn awaits_copy(&self, key: &[u8]) -> bool {
-        self.stage(key)
-            .is_some_and(|stage| !matches!(stage, CopyStage::Copied(_)))
+        self.stage(key).is_some_and(|stage| !matches!(stage, CopyStage::Copied(_)))
     }
 
     /// Whether all members of `key` are still to be copied, so that none needs to be named.
@@ -163,9 +162,8 @@ impl UnsettledKeys {
     /// Returns the next key to scan. They take turns, because one may need scans for ever.
     pub(super) fn begin_scan(&mut self) -> Option<(Bytes, MemberType)> {
         let due = self.big_repairs().filter(|(.., repair)| repair.needs_scan);
-        let (key, kind) = due
-            .min_by_key(|(key, ..)| **key <= self.last_scanned)
-            .map(|(key, kind, _)| (key.clone(), kind))?;
+        let (key, kind) =
+            due.min_by_key(|(key, ..)| **key <= self.last_scanned).map(|(key, kind, _)| (key.clone(), kind))?;
         let repair = self.repairs.get_mut(&key)?;
         (repair.needs_scan, repair.is_scanning) = (false, true);
         self.last_scanned = key.clone();
@@ -193,9 +191,7 @@ impl UnsettledKeys {
 
     /// Returns up to `count` members of a big key for the next request.
     pub(super) fn ask_members(&mut self, count: usize) -> Option<(Bytes, MemberType, Vec<Bytes>)> {
-        let due = self
-            .big_repairs()
-            .find(|(.., repair)| repair.is_due && !repair.is_requested);
+        let due = self.big_repairs().find(|(.., repair)| repair.is_due && !repair.is_requested);
         let (key, kind) = due.map(|(key, kind, _)| (key.clone(), kind))?;
         let repair = self.repairs.get_mut(&key)?;
         let names = BTreeSet::from_iter(repair.members.drain(..count.min(repair.members.len())));
@@ -253,8 +249,7 @@ impl UnsettledKeys {
 
     pub(super) fn ask(&mut self, count: usize, number: u64) -> Vec<Bytes> {
         let keys = Vec::from_iter(self.waiting.drain(..count.min(self.waiting.len())));
-        self.stages
-            .extend(keys.iter().map(|key| (key.clone(), CopyStage::Requested(number))));
+        self.stages.extend(keys.iter().map(|key| (key.clone(), CopyStage::Requested(number))));
         keys
     }
 
@@ -296,13 +291,10 @@ impl UnsettledKeys {
 
     pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64, kind: Option<MemberType>) {
         self.unfilled.remove(&key);
-        let mut repair = self.repairs.remove(&key).unwrap_or_else(|| MemberRepair {
-            needs_scan: true,
-            ..MemberRepair::default()
-        });
+        let mut repair =
+            self.repairs.remove(&key).unwrap_or_else(|| MemberRepair { needs_scan: true, ..MemberRepair::default() });
         repair.needs_scan |= repair.kind.is_some_and(|known| Some(known) != kind);
-        self.repairs
-            .extend(kind.map(|_| (key.clone(), MemberRepair { kind, ..repair })));
+        self.repairs.extend(kind.map(|_| (key.clone(), MemberRepair { kind, ..repair })));
         self.stages.insert(key.clone(), CopyStage::Big);
         self.big.insert(key.clone(), Size { elements, bytes });
         match self.tries.get(&key) {
@@ -337,17 +329,9 @@ impl UnsettledKeys {
         let news = std::mem::take(&mut self.news);
         let mut steps = Vec::new();
         for (command, is_named) in [("SADD", true), ("SREM", false)] {
-            let names = Vec::from_iter(
-                news.iter()
-                    .filter(|(_, its)| **its == is_named)
-                    .map(|(name, _)| name.clone()),
-            );
+            let names = Vec::from_iter(news.iter().filter(|(_, its)| **its == is_named).map(|(name, _)| name.clone()));
             let first = [command, UNSETTLED_SET_KEY].map(|word| Bytes::from_static(word.as_bytes()));
-            steps.extend(
-                names
-                    .chunks(NAMES_AT_ONCE)
-                    .map(|names| BatchStep::Run([&first, names].concat())),
-            );
+            steps.extend(names.chunks(NAMES_AT_ONCE).map(|names| BatchStep::Run([&first, names].concat())));
         }
         steps
     }
@@ -374,11 +358,7 @@ impl UnsettledKeys {
 
     pub(super) fn big(&self) -> impl Iterator<Item = BigKey> {
         let held = self.big.iter().filter(|(key, _)| !self.repairs.contains_key(*key));
-        held.map(|(key, big)| BigKey {
-            key: key.clone(),
-            elements: big.elements,
-            bytes: big.bytes,
-        })
+        held.map(|(key, big)| BigKey { key: key.clone(), elements: big.elements, bytes: big.bytes })
     }
 }
 

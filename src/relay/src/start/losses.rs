@@ -37,29 +37,16 @@ impl SideLosses {
         };
         let may_deliver = side.mark.as_ref().is_none_or(|own| other.history.has_all_of(&own.id));
         let range = |id: &str, after: u64| match defects::is_on(Mutation::WholeHistoryReported) {
-            true => StrandedRange {
-                id: id.to_owned(),
-                after: 0,
-                may_deliver: false,
-            },
-            false => StrandedRange {
-                id: id.to_owned(),
-                after,
-                may_deliver,
-            },
+            true => StrandedRange { id: id.to_owned(), after: 0, may_deliver: false },
+            false => StrandedRange { id: id.to_owned(), after, may_deliver },
         };
         let first = (kept != u64::MAX).then(|| range(&mark.id, mark.applied.max(kept)));
-        let later = history
-            .left_since(&mark.id)
-            .map(|fork| range(&fork.replid, fork.offset));
+        let later = history.left_since(&mark.id).map(|fork| range(&fork.replid, fork.offset));
         let is_open = |range: &StrandedRange| {
             let fork = history.shared_until(&range.id, u64::MAX).filter(|_| is_mark_old);
             fork.zip(own).is_none_or(|(fork, own)| own.confirmed <= fork)
         };
-        Self {
-            stranded: first.into_iter().chain(later).filter(is_open).collect(),
-            is_unknown: false,
-        }
+        Self { stranded: first.into_iter().chain(later).filter(is_open).collect(), is_unknown: false }
     }
 }
 
@@ -73,21 +60,11 @@ mod tests {
 
     #[test]
     fn a_fork_is_not_reported_again_when_the_other_side_returns_with_an_older_mark() {
-        let ids = ReplicationIds {
-            id: "promoted".to_owned(),
-            former: Some(("former".to_owned(), 501)),
-        };
-        let mark = RelayMark {
-            id: "former".to_owned(),
-            applied: 400,
-            ..RelayMark::default()
-        };
+        let ids = ReplicationIds { id: "promoted".to_owned(), former: Some(("former".to_owned(), 501)) };
+        let mark = RelayMark { id: "former".to_owned(), applied: 400, ..RelayMark::default() };
         let stranded = |confirmed: u64| {
             let side = ObservedSide {
-                mark: Some(RelayMark {
-                    confirmed,
-                    ..RelayMark::default()
-                }),
+                mark: Some(RelayMark { confirmed, ..RelayMark::default() }),
                 history: SideHistory::new(&ids, &RunId::new("process"), &[]),
                 ..ObservedSide::default()
             };
@@ -95,11 +72,7 @@ mod tests {
             Vec::from_iter(losses.stranded.into_iter().map(|range| (range.id, range.after)))
         };
         assert_eq!(stranded(400), [("former".to_owned(), 500)]);
-        assert_eq!(
-            stranded(450),
-            [("former".to_owned(), 500)],
-            "no relay has passed the fork"
-        );
+        assert_eq!(stranded(450), [("former".to_owned(), 500)], "no relay has passed the fork");
         assert_eq!(stranded(900), []);
     }
 }

@@ -44,11 +44,7 @@ pub(super) struct ObjectRecorder<'a> {
 
 impl ChangeCollector {
     pub(super) fn of<'a>(&'a mut self, kind: ObjectKind, name: &'a str) -> ObjectRecorder<'a> {
-        ObjectRecorder {
-            found: self,
-            kind,
-            name,
-        }
+        ObjectRecorder { found: self, kind, name }
     }
 }
 
@@ -87,17 +83,8 @@ pub(super) fn collect(
     events: &[Event],
 ) -> Option<OperatorChange> {
     // Destructure exhaustively, so that a new kind of record does not compile until it is audited or ignored.
-    let DirtyRecords {
-        groups,
-        users,
-        pools,
-        applied: _,
-        drains,
-        memberships,
-        redis_clusters,
-        history: _,
-        rollout,
-    } = touched;
+    let DirtyRecords { groups, users, pools, applied: _, drains, memberships, redis_clusters, history: _, rollout } =
+        touched;
     let resets = events.iter().filter(|event| matches!(event.kind, EventKind::Reset(_)));
     let resets: BTreeSet<GroupId> = resets.filter_map(|event| event.group).collect();
     let mut found = ChangeCollector::default();
@@ -141,9 +128,7 @@ pub(super) fn collect(
             let joining = membership.iter().flat_map(|known| known.joining.keys());
             let leaving = membership.iter().flat_map(|known| &known.leaving);
             let joining = joining.map(|address| format!("{address} joins"));
-            joining
-                .chain(leaving.map(|address| format!("{address} leaves")))
-                .collect()
+            joining.chain(leaving.map(|address| format!("{address} leaves"))).collect()
         };
         // Record the request and its completion, but not the steps in between.
         let new: Vec<String> = wanted(after).difference(&wanted(before)).cloned().collect();
@@ -152,10 +137,7 @@ pub(super) fn collect(
         if !new.is_empty() {
             object.option("instances", None, Some(new.join(", ")));
         }
-        let cancelled = cancelled(
-            group,
-            [before, after].map(|state| state.membership(*id).map(Arc::as_ref)),
-        );
+        let cancelled = cancelled(group, [before, after].map(|state| state.membership(*id).map(Arc::as_ref)));
         if !cancelled.is_empty() && after.header().level >= ROLLOUTS_LEVEL {
             object.option("instances", Some(cancelled), Some("cancelled".to_owned()));
         }
@@ -197,22 +179,14 @@ pub(super) fn collect(
     }
     for name in users {
         let [old, new] = [before, after].map(|state| state.users().get(name.as_str()));
-        user(
-            &mut found.of(ObjectKind::User, name.as_str()),
-            old.map(Arc::as_ref),
-            new.map(Arc::as_ref),
-        );
+        user(&mut found.of(ObjectKind::User, name.as_str()), old.map(Arc::as_ref), new.map(Arc::as_ref));
     }
     header(&mut found, before.header(), after.header(), now);
     let begun = |state: &State| state.rollout().map(|rollout| rollout.begun);
     if *rollout && found.changes.is_empty() && begun(before) != begun(after) && after.header().level >= ROLLOUTS_LEVEL {
         // The fleet file is unchanged, but applying it started a rollout to instances whose settings had drifted.
         let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
-        object.option(
-            "redis settings",
-            None,
-            Some("given to instances that differ".to_owned()),
-        );
+        object.option("redis settings", None, Some("given to instances that differ".to_owned()));
     }
     found.finish()
 }
@@ -273,22 +247,14 @@ pub(super) fn texts<T: ToString>(values: impl Iterator<Item = T>) -> String {
 
 /// Records how many primaries were scheduled to move, or had their move cancelled.
 fn wishes(found: &mut ChangeCollector, before: &State, after: &State, groups: &BTreeSet<GroupId>) {
-    let both = groups
-        .iter()
-        .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
-    let changed: Vec<_> = both
-        .filter(|(old, new)| old.wish != new.wish && old.primary == new.primary)
-        .collect();
+    let both = groups.iter().filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
+    let changed: Vec<_> = both.filter(|(old, new)| old.wish != new.wish && old.primary == new.primary).collect();
     let new = changed.iter().filter(|(_, new)| new.wish.is_some()).count();
     let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
     if new > 0 {
         object.option("primaries that move", None, Some(new.to_string()));
     } else if !changed.is_empty() {
-        object.option(
-            "primaries that move",
-            Some(changed.len().to_string()),
-            Some("none".to_owned()),
-        );
+        object.option("primaries that move", Some(changed.len().to_string()), Some("none".to_owned()));
     }
 }
 
@@ -333,10 +299,7 @@ pub(super) fn inherited(
     }
     for row in settings::TABLE {
         let of_row = |own: &SettingOverrides| -> Vec<Setting> {
-            let settings = own
-                .settings
-                .iter()
-                .filter(|setting| settings::belongs_to_row(row, setting));
+            let settings = own.settings.iter().filter(|setting| settings::belongs_to_row(row, setting));
             settings.cloned().collect()
         };
         let (before, after) = (of_row(old), of_row(new));
@@ -408,11 +371,7 @@ fn pool_text(pool: &Pool) -> String {
 fn user(object: &mut ObjectRecorder<'_>, old: Option<&User>, new: Option<&User>) {
     let rules = |user: &User| {
         let passwords = Vec::new();
-        User {
-            passwords,
-            ..user.clone()
-        }
-        .to_string()
+        User { passwords, ..user.clone() }.to_string()
     };
     match (old, new) {
         (Some(old), Some(new)) => {
@@ -483,9 +442,7 @@ fn header(found: &mut ChangeCollector, old: &StateHeader, new: &StateHeader, now
         for id in nodes.keys() {
             let [before, after] =
                 [&old.shared, shared].map(|shared| shared.outside.get(id).cloned().unwrap_or_default());
-            found
-                .of(ObjectKind::Node, &name(id))
-                .text("outside-address", before, after);
+            found.of(ObjectKind::Node, &name(id)).text("outside-address", before, after);
         }
         let ids: BTreeSet<&NodeId> = old.shared.announced.keys().chain(shared.announced.keys()).collect();
         for id in ids {

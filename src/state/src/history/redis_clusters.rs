@@ -15,16 +15,8 @@ pub(super) fn note(
     new: Option<&RedisCluster>,
     now: Timestamp,
 ) {
-    let text = |cluster: &RedisCluster| {
-        texts(
-            cluster
-                .nodes
-                .values()
-                .map(|node| node.address)
-                .collect::<BTreeSet<_>>()
-                .iter(),
-        )
-    };
+    let text =
+        |cluster: &RedisCluster| texts(cluster.nodes.values().map(|node| node.address).collect::<BTreeSet<_>>().iter());
     let (Some(old), Some(new)) = (old, new) else {
         return object.option("", old.map(text), new.map(text));
     };
@@ -45,9 +37,7 @@ fn nodes(object: &mut ObjectRecorder<'_>, old: &KnownNodes, new: &KnownNodes, mo
     };
     object.text("nodes", only(old, new), only(new, old));
     for (id, node) in new.iter().filter(|(_, node)| node.is_primary) {
-        let former = old
-            .iter()
-            .find(|(_, other)| other.is_primary && other.shard == node.shard);
+        let former = old.iter().find(|(_, other)| other.is_primary && other.shard == node.shard);
         if let (Some(shard), Some((_, former))) = (node.shard, former.filter(|(other, _)| *other != id)) {
             let [from, to] = [former, node].map(|node| Some(node.address.to_string()));
             let is_planned = moving.is_some_and(|moving| moving.to == *id && moving.kind == PromotionKind::Planned);
@@ -65,9 +55,8 @@ fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster)
     let address = |id| new.nodes.get(id).map(|node| node.address);
     let wishes = new.work.wishes.iter();
     let wishes = wishes.filter(|(shard, wish)| old.work.wishes.get(shard) != Some(wish));
-    let wishes: Vec<(ShardNumber, Address)> = wishes
-        .filter_map(|(shard, wish)| Some((*shard, address(&wish.to)?)))
-        .collect();
+    let wishes: Vec<(ShardNumber, Address)> =
+        wishes.filter_map(|(shard, wish)| Some((*shard, address(&wish.to)?))).collect();
     for (shard, to) in wishes {
         object.option(&format!("next primary of shard {shard}"), None, Some(to.to_string()));
     }
@@ -80,11 +69,7 @@ fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster)
             true => "new addresses".to_owned(),
             false => format!("without {}", texts(recovery.dead.iter().filter_map(address))),
         };
-        let what = if recovery.heir.is_some() {
-            "shard abandoned"
-        } else {
-            "takeover"
-        };
+        let what = if recovery.heir.is_some() { "shard abandoned" } else { "takeover" };
         object.option(what, None, Some(given_up));
     }
     for (shard, loss) in &new.work.losses {
@@ -93,12 +78,7 @@ fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster)
         }
     }
     slots(object, old, new);
-    if let Some(given_up) = new
-        .work
-        .given_up
-        .as_ref()
-        .filter(|_| old.work.given_up != new.work.given_up)
-    {
+    if let Some(given_up) = new.work.given_up.as_ref().filter(|_| old.work.given_up != new.work.given_up) {
         object.option("move given up", None, Some(given_up.why.clone()));
     }
 }
@@ -107,26 +87,15 @@ fn work(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster)
 fn slots(object: &mut ObjectRecorder<'_>, old: &RedisCluster, new: &RedisCluster) {
     let (before, after) = (old.work.slots.as_ref(), new.work.slots.as_ref());
     if let Some(after) = after.filter(|after| before.is_none_or(|before| before.rounds != after.rounds)) {
-        let slots = after
-            .batch
-            .as_ref()
-            .map_or_else(|| after.remaining_slots(), |batch| batch.slots.clone());
+        let slots = after.batch.as_ref().map_or_else(|| after.remaining_slots(), |batch| batch.slots.clone());
         let planned = match slots.is_empty() {
             true => "begins".to_owned(),
-            false => format!(
-                "{} ({slots}) with {}",
-                count(slots.count(), "slot"),
-                data_size(after.remaining_bytes())
-            ),
+            false => format!("{} ({slots}) with {}", count(slots.count(), "slot"), data_size(after.remaining_bytes())),
         };
         object.option(&after.goal.to_string(), None, Some(planned));
     }
     if let (Some(before), None) = (before, after) {
-        let moved = format!(
-            "{} with {}",
-            count(before.moved.count(), "slot"),
-            data_size(before.moved_bytes)
-        );
+        let moved = format!("{} with {}", count(before.moved.count(), "slot"), data_size(before.moved_bytes));
         let end = new.work.halted.as_ref().map_or("done".to_owned(), ToString::to_string);
         object.option(&before.goal.to_string(), None, Some(format!("after {moved}: {end}")));
     }

@@ -74,10 +74,7 @@ impl<'a> TimedValue<'a> {
         let (head, rest) = value.split_at(value.find(UNTIL)? + UNTIL.len());
         let digits = rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len());
         let (seconds, tail) = rest.split_at(digits);
-        let seconds = seconds
-            .parse::<u64>()
-            .ok()
-            .filter(|seconds| *seconds >= UNIX_SECONDS_MIN)?;
+        let seconds = seconds.parse::<u64>().ok().filter(|seconds| *seconds >= UNIX_SECONDS_MIN)?;
         let until = Timestamp(seconds.checked_mul(1_000)?);
         Some(Self { head, until, tail })
     }
@@ -90,24 +87,14 @@ mod tests {
     #[test]
     fn options_stored_by_earlier_releases_have_their_kind() {
         let decoded = |kind, option: &str| {
-            let value = ChangedValue {
-                kind,
-                option: option.into(),
-                before: None,
-                after: None,
-                names: Vec::new(),
-            };
+            let value = ChangedValue { kind, option: option.into(), before: None, after: None, names: Vec::new() };
             value.change_kind()
         };
         for (object, option, kind) in [
             (ObjectKind::Pool, "", ChangeKind::Object),
             (ObjectKind::Group, "reset", ChangeKind::Reset),
             (ObjectKind::RedisCluster, "primary of shard 2", ChangeKind::ShardMove(2)),
-            (
-                ObjectKind::RedisCluster,
-                "primary of shard 12 (failover)",
-                ChangeKind::ShardFailover(12),
-            ),
+            (ObjectKind::RedisCluster, "primary of shard 12 (failover)", ChangeKind::ShardFailover(12)),
         ] {
             assert_eq!(decoded(object, option), kind);
             assert_eq!(kind.option(), option);

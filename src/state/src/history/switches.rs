@@ -19,10 +19,7 @@ const FAULTS_NAMED: usize = 3;
 
 /// Returns the switch that an entry completed or aborted, and the operator who requested it.
 pub(super) fn detect(before: &State, after: &State, touched: &DirtyRecords) -> Option<(SwitchRecord, RequestedBy)> {
-    let mut changed = touched
-        .groups
-        .iter()
-        .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
+    let mut changed = touched.groups.iter().filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
     changed.find_map(|(old, new)| {
         let switched = switch(old, new, after).or_else(|| attempt(old, new))?;
         let by = old.failover.as_ref().and_then(|failover| failover.by.clone());
@@ -32,10 +29,7 @@ pub(super) fn detect(before: &State, after: &State, touched: &DirtyRecords) -> O
 
 /// Returns the record for a group whose primary this entry replaced or reinstated.
 fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
-    let last = new
-        .switches
-        .last()
-        .filter(|switch| switch.revision == after.revision())?;
+    let last = new.switches.last().filter(|switch| switch.revision == after.revision())?;
     // Recognise a moved primary by its host name: another member may have taken its former address.
     let is_same_name = |host| new.member_named(host, last.from.port) == Some(last.to);
     let has_moved =
@@ -47,10 +41,7 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
         None => SwitchKind::Readdressed,
     };
     let lost = loss_by_switch(old, kind, last);
-    Some(SwitchRecord {
-        lost: lost.map(Arc::new),
-        ..with_phases(old, kind, Some(last.to), last.at)
-    })
+    Some(SwitchRecord { lost: lost.map(Arc::new), ..with_phases(old, kind, Some(last.to), last.at) })
 }
 
 /// Returns the report on the writes that a switch gave up, or may have.
@@ -63,10 +54,7 @@ fn loss_by_switch(old: &Group, kind: SwitchKind, switch: &Switch) -> Option<Lost
     Some(LostWrites {
         instance: failover.map_or(switch.from, |failover| failover.old_primary),
         at: switch.at,
-        loss: WriteLoss::Unknown {
-            why: why.into(),
-            bytes_max: None,
-        },
+        loss: WriteLoss::Unknown { why: why.into(), bytes_max: None },
         saved: None,
         kept: None,
         switch: Some(switch.revision),
@@ -157,42 +145,28 @@ pub(super) fn lost(
     events: &[Event],
     touched: &DirtyRecords,
 ) -> Option<(Revision, HistoryRecord)> {
-    let groups = touched
-        .groups
-        .iter()
-        .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
-    let (group, lost) = groups
-        .filter(|(old, new)| old.lost != new.lost)
-        .find_map(|(_, new)| Some((new, new.lost.as_ref()?)))?;
+    let groups = touched.groups.iter().filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
+    let (group, lost) =
+        groups.filter(|(old, new)| old.lost != new.lost).find_map(|(_, new)| Some((new, new.lost.as_ref()?)))?;
     let known = lost.switch.and_then(|revision| {
         let record = after.history().get(revision)?;
         let is_of_other = record.lost_by().is_some_and(|other| other != lost.instance);
         if is_of_other && after.header().level >= SECOND_LOSS_LEVEL || has_unproven_switch(record) {
             return None;
         }
-        Some((
-            revision,
-            record.with_switch(|switched| switched.lost = Some(lost.clone()))?,
-        ))
+        Some((revision, record.with_switch(|switched| switched.lost = Some(lost.clone()))?))
     });
     if known.is_some() {
         return known;
     }
-    let is_told = events
-        .iter()
-        .any(|event| matches!(event.kind, EventKind::LostWrites { .. }));
+    let is_told = events.iter().any(|event| matches!(event.kind, EventKind::LostWrites { .. }));
     is_told.then(|| {
         let switched = SwitchRecord {
             from: lost.instance,
             lost: Some(lost.clone()),
             ..with_phases(group, SwitchKind::Stray, Some(group.primary), lost.at)
         };
-        let record = HistoryRecord {
-            at: lost.at,
-            date: None,
-            by: None,
-            what: HistoryEvent::Switched(switched),
-        };
+        let record = HistoryRecord { at: lost.at, date: None, by: None, what: HistoryEvent::Switched(switched) };
         (after.revision(), record)
     })
 }
@@ -213,9 +187,7 @@ const FORMER_PRIMARY_LEVEL: u32 = 4;
 /// Returns the record of a switch whose failover this entry ended, updated with the time taken to
 /// reconfigure the replicas.
 pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Option<(Revision, HistoryRecord)> {
-    let ended = events
-        .iter()
-        .filter(|event| matches!(event.kind, EventKind::FailoverEnd(_)));
+    let ended = events.iter().filter(|event| matches!(event.kind, EventKind::FailoverEnd(_)));
     let mut ended = ended.filter_map(|event| before.group(event.group?));
     ended.find_map(|old| {
         let failover = old.failover.as_ref()?;
@@ -226,9 +198,7 @@ pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Opti
         let known = after.history().get(switch.revision)?;
         // Do not count the former primary as a late replica: it is usually down.
         let may_be_away = after.header().level >= FORMER_PRIMARY_LEVEL;
-        let should_follow = steps
-            .iter()
-            .filter(|(address, _)| !(may_be_away && **address == switch.from));
+        let should_follow = steps.iter().filter(|(address, _)| !(may_be_away && **address == switch.from));
         let left_behind = should_follow.filter(|(_, step)| **step != ReconfStep::Done).count() as u64;
         let record = known.with_switch(|switched| {
             switched.followed_ms = Some(after.header().now.0.saturating_sub(switch.at.0));

@@ -133,11 +133,7 @@ impl Backlog {
         if from < self.first || from < has.first {
             return begin_later();
         }
-        Ok(PsyncRequest {
-            replid: ours.id.clone(),
-            from,
-            starts_new_history: false,
-        })
+        Ok(PsyncRequest { replid: ours.id.clone(), from, starts_new_history: false })
     }
 }
 
@@ -160,10 +156,7 @@ mod tests {
 
     /// The bytes 101 to 200 of `a`.
     fn extent() -> StreamExtent {
-        StreamExtent {
-            next: 201,
-            ..StreamExtent::begin("a", 101)
-        }
+        StreamExtent { next: 201, ..StreamExtent::begin("a", 101) }
     }
 
     #[test]
@@ -201,18 +194,9 @@ mod tests {
         let mut renamed = has;
         renamed.rename("b");
         let not_yet = backlog("a", None, 1, 900);
-        assert!(
-            from(&not_yet, &renamed).is_err(),
-            "it does not follow the new primary yet"
-        );
-        assert!(
-            not_yet.request(&renamed, true).unwrap().starts_new_history,
-            "nor will it"
-        );
-        let replica = Backlog {
-            role: Role::Replica,
-            ..not_yet
-        };
+        assert!(from(&not_yet, &renamed).is_err(), "it does not follow the new primary yet");
+        assert!(not_yet.request(&renamed, true).unwrap().starts_new_history, "nor will it");
+        let replica = Backlog { role: Role::Replica, ..not_yet };
         assert!(replica.request(&renamed, true).is_err());
     }
 }

@@ -41,10 +41,7 @@ pub enum PsyncOffer {
 
 impl ReplicationIds {
     pub fn new(id: &str) -> Self {
-        Self {
-            id: id.to_owned(),
-            former: None,
-        }
+        Self { id: id.to_owned(), former: None }
     }
 
     /// Whether `id` is the current or the previous replication id.
@@ -61,11 +58,7 @@ impl ReplicationIds {
 impl StreamExtent {
     /// Creates an empty extent of history `id` that starts at offset `next`.
     pub fn begin(id: &str, next: u64) -> Self {
-        Self {
-            ids: ReplicationIds::new(id),
-            first: next,
-            next,
-        }
+        Self { ids: ReplicationIds::new(id), first: next, next }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -139,10 +132,7 @@ mod tests {
         ] {
             assert_eq!(extent.offer(id, offset), offer, "{id} {offset}");
         }
-        assert_eq!(
-            ["a", "b", "c"].map(|id| extent.range_of(id)),
-            [Some(101..106), Some(101..107), None]
-        );
+        assert_eq!(["a", "b", "c"].map(|id| extent.range_of(id)), [Some(101..106), Some(101..107), None]);
         assert!(extent.starts_after("a", 100) && extent.starts_after("b", 100));
         assert!(!extent.starts_after("a", 101) && !extent.starts_after("c", 100));
     }

@@ -94,9 +94,7 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
             [0, 1].map(|side| Vec::from_iter(state.joins().keepers.iter().filter(|keeper| is_there(side, keeper))));
         for (server, groups) in state.pairs_of(joined) {
             let first = groups[0].name.clone().min(groups[1].name.clone());
-            let best = there[1 - joined.decider]
-                .iter()
-                .min_by_key(|keeper| KeeperAssignment::rank(***keeper, &first));
+            let best = there[1 - joined.decider].iter().min_by_key(|keeper| KeeperAssignment::rank(***keeper, &first));
             if best != Some(&&keeper) {
                 continue;
             }
@@ -309,10 +307,7 @@ impl JoinedReport {
         (self.compared_at, self.compared_order) = match (self.assigned(), other.assigned()) {
             (_, 0) => (self.compared_at, self.compared_order),
             (0, _) => (other.compared_at, other.compared_order),
-            _ => (
-                self.compared_at.min(other.compared_at),
-                self.compared_order.min(other.compared_order),
-            ),
+            _ => (self.compared_at.min(other.compared_at), self.compared_order.min(other.compared_order)),
         };
         self.epoch = match (self.running, other.running) {
             (_, 0) => self.epoch,
@@ -367,29 +362,20 @@ impl KeeperRegistry {
         }
         for (name, joined) in &joins.pools {
             let (pairs, mut all) = (state.pairs_of(joined).len() as u64, JoinedReport::default());
-            let reports = self
-                .live_keepers(now)
-                .filter_map(|keeper| keeper.joined.get(name.as_str()));
+            let reports = self.live_keepers(now).filter_map(|keeper| keeper.joined.get(name.as_str()));
             reports.for_each(|report| all.merge(report));
             let is_older = |order: u64, ms: DurationMs| log_time.0 > order.saturating_add(ms);
             let is_filled =
                 |(_, epoch): &(usize, u64)| all.running >= pairs && is_older(*epoch, REQUEST_PROPAGATION_MS);
-            changes.extend(joined.fill.filter(is_filled).map(|(_, epoch)| JoinedChange::Filled {
-                name: name.clone(),
-                epoch,
-            }));
+            changes.extend(
+                joined.fill.filter(is_filled).map(|(_, epoch)| JoinedChange::Filled { name: name.clone(), epoch }),
+            );
             let is_flushed = all.running >= pairs && all.epoch >= joined.flush;
             if joined.flush > 0 && (is_flushed || is_older(joined.flush, FLUSH_ORDER_MS)) {
-                changes.push(JoinedChange::Flushed {
-                    name: name.clone(),
-                    epoch: joined.flush,
-                });
+                changes.push(JoinedChange::Flushed { name: name.clone(), epoch: joined.flush });
             }
             let [compare, big] = [
-                (
-                    joined.compare,
-                    all.running >= pairs && all.compared_order >= joined.compare,
-                ),
+                (joined.compare, all.running >= pairs && all.compared_order >= joined.compare),
                 (joined.big, is_older(joined.big, BIG_ORDER_MS)),
             ]
             .map(|(order, is_served)| if is_served { order } else { 0 });
@@ -398,10 +384,8 @@ impl KeeperRegistry {
                 changes.push(JoinedChange::Served { name, compare, big });
             }
         }
-        let is_over = joins
-            .check
-            .as_ref()
-            .is_some_and(|check| log_time.0 > check.until.0.saturating_add(CHECK_RETENTION_MS));
+        let is_over =
+            joins.check.as_ref().is_some_and(|check| log_time.0 > check.until.0.saturating_add(CHECK_RETENTION_MS));
         changes.extend(is_over.then_some(JoinedChange::Check(None)));
         changes
     }

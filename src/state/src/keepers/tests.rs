@@ -26,32 +26,17 @@ fn state() -> State {
         ..AppliedFile::default()
     };
     let members: BTreeMap<Address, Member> = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-    let change = FleetChange {
-        file: Some(file),
-        ..FleetChange::default()
-    };
+    let change = FleetChange { file: Some(file), ..FleetChange::default() };
     let name = GroupName::new("orders").unwrap();
-    let monitor = Command::Monitor {
-        name,
-        primary: ADDRESSES[0],
-        host: None,
-        quorum: 1,
-        settings: Vec::new(),
-    };
-    let learn = |group, on| Command::Learn {
-        group,
-        on,
-        members: members.clone(),
-    };
+    let monitor = Command::Monitor { name, primary: ADDRESSES[0], host: None, quorum: 1, settings: Vec::new() };
+    let learn = |group, on| Command::Learn { group, on, members: members.clone() };
     for step in 0..4 {
         let group = state.groups().next().map(|group| (group.id, group.version));
         let command = match (step, group) {
             (0, _) => Command::Raise { level: LEVEL },
             (1, _) => monitor.clone(),
             (2, Some((group, on))) => learn(group, on),
-            _ => Command::ApplyFleet {
-                change: Box::new(change.clone()),
-            },
+            _ => Command::ApplyFleet { change: Box::new(change.clone()) },
         };
         apply(&mut state, &Entry::new(command, Timestamp(1)));
     }
@@ -61,10 +46,7 @@ fn state() -> State {
 fn report(address: Address, faults: &[&str]) -> KeeperReport {
     KeeperReport {
         groups: 1,
-        faults: faults
-            .iter()
-            .map(|name| (GroupName::new(name).unwrap(), "down".to_owned()))
-            .collect(),
+        faults: faults.iter().map(|name| (GroupName::new(name).unwrap(), "down".to_owned())).collect(),
         ..KeeperReport::new(Address { port: 6_390, ..address })
     }
 }
@@ -76,10 +58,7 @@ fn a_keeper_follows_groups_that_leave_its_region_and_replicas_before_the_primary
     let group = kept.groups.values().next().unwrap();
     assert_eq!(group.sources, [ADDRESSES[2], ADDRESSES[0]]);
     assert_eq!(group.instances, ADDRESSES.into());
-    assert!(
-        KeeperAssignment::of(&state, ADDRESSES[1]).groups.is_empty(),
-        "no primary is there"
-    );
+    assert!(KeeperAssignment::of(&state, ADDRESSES[1]).groups.is_empty(), "no primary is there");
 }
 
 #[test]
@@ -88,30 +67,17 @@ fn a_group_has_a_keeper_at_home_that_is_well() {
     let id = state.groups().next().unwrap().id;
     let mut keepers = KeeperRegistry::default();
     keepers.record(report(ADDRESSES[1], &[]), NOW);
-    assert!(
-        keepers.assignment_changes(&state, NOW).is_empty(),
-        "it stands in the other region"
-    );
+    assert!(keepers.assignment_changes(&state, NOW).is_empty(), "it stands in the other region");
     keepers.record(report(ADDRESSES[2], &["orders"]), NOW);
-    assert!(
-        keepers.assignment_changes(&state, NOW).is_empty(),
-        "it receives nothing"
-    );
+    assert!(keepers.assignment_changes(&state, NOW).is_empty(), "it receives nothing");
     let fit = report(ADDRESSES[0], &[]);
     keepers.record(fit.clone(), NOW);
     let changes = keepers.assignment_changes(&state, NOW);
     assert_eq!(changes, [(id, Some(fit.address))].into());
-    apply(
-        &mut state,
-        &Entry::new(Command::Keep { keepers: changes }, Timestamp(2)),
-    );
+    apply(&mut state, &Entry::new(Command::Keep { keepers: changes }, Timestamp(2)));
     assert!(keepers.assignment_changes(&state, NOW).is_empty());
     let later = NOW.plus(REPORT_TIMEOUT_MS);
-    assert_eq!(
-        keepers.assignment_changes(&state, later),
-        [(id, None)].into(),
-        "it is silent"
-    );
+    assert_eq!(keepers.assignment_changes(&state, later), [(id, None)].into(), "it is silent");
 }
 
 /// Its last request to the keeper came after it had left, and before it was detached.
@@ -123,12 +89,7 @@ fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten(
     let mut stray = report(ADDRESSES[0], &[]);
     stray.strays = BTreeMap::from([(GroupName::new("orders").unwrap(), [leaves].into())]);
     keepers.record(stray, NOW);
-    let new = DesiredMembers {
-        on: 0,
-        joining: BTreeMap::new(),
-        leaving: [leaves].into(),
-        ..DesiredMembers::default()
-    };
+    let new = DesiredMembers { on: 0, joining: BTreeMap::new(), leaving: [leaves].into(), ..DesiredMembers::default() };
     let change = |state: &mut State, change| {
         let change = PlannedWorkChange::Members { group, change };
         apply(state, &Entry::new(Command::Planned { change }, Timestamp(2)))
@@ -149,11 +110,7 @@ fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten(
         keepers.record(report, now);
         keepers.discover_members(&state, now).len()
     };
-    assert_eq!(
-        [later(6, true), later(7, false), later(12, true)],
-        [0; 3],
-        "it was gone meanwhile"
-    );
+    assert_eq!([later(6, true), later(7, false), later(12, true)], [0; 3], "it was gone meanwhile");
 }
 
 #[test]
@@ -166,20 +123,11 @@ fn a_replica_that_only_a_keeper_knows_becomes_a_member_again() {
     keepers.record(stray.clone(), NOW);
     assert!(keepers.discover_members(&state, NOW).is_empty(), "it is a member");
     let primary = ADDRESSES[0];
-    let monitor = Command::Monitor {
-        name: orders.clone(),
-        primary,
-        host: None,
-        quorum: 1,
-        settings: Vec::new(),
-    };
+    let monitor = Command::Monitor { name: orders.clone(), primary, host: None, quorum: 1, settings: Vec::new() };
     for command in [Command::Remove { name: orders }, monitor] {
         apply(&mut state, &Entry::new(command, Timestamp(2)));
     }
-    assert!(
-        keepers.discover_members(&state, NOW).is_empty(),
-        "it may have left a moment ago"
-    );
+    assert!(keepers.discover_members(&state, NOW).is_empty(), "it may have left a moment ago");
     let later = NOW.plus(10_000);
     keepers.record(stray, later);
     let found = keepers.discover_members(&state, later);

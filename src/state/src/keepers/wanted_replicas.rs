@@ -64,10 +64,7 @@ mod tests {
     #[test]
     fn replicas_elsewhere_count_where_those_at_home_are_too_few() {
         let needs = |at_home, refuses_writes, wanted| {
-            let counting = MinReplicasStatus {
-                local_replicas: at_home,
-                refuses_writes,
-            };
+            let counting = MinReplicasStatus { local_replicas: at_home, refuses_writes };
             counting.needs_remote_replicas(wanted)
         };
         assert!(!needs(1, false, Some(1)));

@@ -51,9 +51,7 @@ impl Fork {
 
     /// Returns why this fork cannot have such a server.
     pub fn obstacle(self, server: ServerShape<'_>) -> Option<String> {
-        let ServerShape {
-            name, group, weight, ..
-        } = server;
+        let ServerShape { name, group, weight, .. } = server;
         if server.is_part {
             return Some(format!(
                 "server {name} shares the keys of another server (part-of), which only twemproxy supports"

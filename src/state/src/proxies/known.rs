@@ -67,10 +67,7 @@ impl KnownProxies {
         let Some((before, _)) = self.reported.get(&report.address).filter(|_| rest_ms > 0) else {
             return self.report(report, now);
         };
-        let meanwhile = ProxyReport {
-            state: report.state,
-            ..before.clone()
-        };
+        let meanwhile = ProxyReport { state: report.state, ..before.clone() };
         self.report(meanwhile, now);
         self.resting.push((report, now.plus(rest_ms.min(COOLDOWN_MS_MAX))));
     }
@@ -112,16 +109,8 @@ impl KnownProxies {
     /// Returns the proxies that report to this node or are connected to it.
     pub fn list(&self, now: Instant) -> Vec<ObservedProxy> {
         let refused = self.refused.keys().cloned().map(ProxyReport::of_refused);
-        let connected = self
-            .connected
-            .values()
-            .cloned()
-            .chain(refused)
-            .map(|report| ObservedProxy {
-                report,
-                age_ms: 0,
-                by: None,
-            });
+        let connected =
+            self.connected.values().cloned().chain(refused).map(|report| ObservedProxy { report, age_ms: 0, by: None });
         let mut all = Vec::from_iter(self.reported(now).chain(connected));
         if let Some((name, ip)) = &self.own_host {
             let sources = all.iter_mut().filter_map(|proxy| proxy.report.source.as_mut());
@@ -145,25 +134,19 @@ impl KnownProxies {
     fn handed_over(&self, now: Instant) -> impl Iterator<Item = ObservedProxy> {
         let (proxies, at) = &self.silent;
         let age_ms = now.since(*at);
-        proxies.iter().map(move |proxy| ObservedProxy {
-            age_ms: proxy.age_ms.saturating_add(age_ms),
-            ..proxy.clone()
-        })
+        proxies.iter().map(move |proxy| ObservedProxy { age_ms: proxy.age_ms.saturating_add(age_ms), ..proxy.clone() })
     }
 
     /// Returns the number of proxies in the whole cluster whose agents are unreachable.
     pub fn unreachable_count(&self, now: Instant) -> usize {
-        self.handed_over(now)
-            .filter(|proxy| proxy.age_ms >= AGENT_TIMEOUT_MS)
-            .count()
+        self.handed_over(now).filter(|proxy| proxy.age_ms >= AGENT_TIMEOUT_MS).count()
     }
 
     /// Applies an update from the leader. Keeps reports that the leader has not been sent yet.
     pub fn apply_update(&mut self, news: ProxyUpdate, now: Instant) {
         let ProxyUpdate { silent, superseded, .. } = news;
         let (sent_at, before) = (self.sent_at.unwrap_or_default(), self.reported.len());
-        self.reported
-            .retain(|address, (_, at)| *at >= sent_at || !superseded.contains(address));
+        self.reported.retain(|address, (_, at)| *at >= sent_at || !superseded.contains(address));
         let reports = silent.iter().map(|proxy| &proxy.report);
         let is_same = reports.eq(self.silent.0.iter().map(|proxy| &proxy.report));
         self.is_unsaved |= self.reported.len() < before || !is_same;
@@ -232,9 +215,7 @@ impl KnownProxies {
         (self.has_news, self.sent_at) = (false, Some(now));
         let own = self.list(now);
         let own_addresses: BTreeSet<&String> = self.reported.keys().collect();
-        let others = self
-            .handed_over(now)
-            .filter(|proxy| !own_addresses.contains(&proxy.report.address));
+        let others = self.handed_over(now).filter(|proxy| !own_addresses.contains(&proxy.report.address));
         Some(own.into_iter().chain(others).collect())
     }
 

@@ -272,19 +272,9 @@ impl ProxyRegistry {
         }
         self.forgotten.remove(&address);
         let behind_before = before.map(|known| &known.behind_since);
-        let behind = report
-            .pools
-            .iter()
-            .filter(|(name, version)| newer(state, name, **version).is_some());
-        let since = |name: &PoolName| {
-            behind_before
-                .and_then(|before| before.get(name))
-                .copied()
-                .unwrap_or(now)
-        };
-        let behind_since = behind
-            .map(|(name, _)| (name.clone(), since(name)))
-            .collect::<BTreeMap<_, _>>();
+        let behind = report.pools.iter().filter(|(name, version)| newer(state, name, **version).is_some());
+        let since = |name: &PoolName| behind_before.and_then(|before| before.get(name)).copied().unwrap_or(now);
+        let behind_since = behind.map(|(name, _)| (name.clone(), since(name))).collect::<BTreeMap<_, _>>();
         let has_restarted = |(versions, _): &(BTreeMap<PoolName, Revision>, Instant)| {
             let has_waited = before.is_some_and(|known| known.report.state == ProxyState::Waits);
             report.state == ProxyState::Runs && (has_waited || *versions != report.pools)
@@ -292,12 +282,7 @@ impl ProxyRegistry {
         if self.restarts.get(&address).is_some_and(has_restarted) {
             self.restarts.remove(&address);
         }
-        let known = RegisteredProxy {
-            node: owner,
-            report,
-            heard_at,
-            behind_since,
-        };
+        let known = RegisteredProxy { node: owner, report, heard_at, behind_since };
         self.proxies.insert(address, known);
     }
 
@@ -316,10 +301,7 @@ impl ProxyRegistry {
         let silent = self.proxies.values().filter(is_wanted);
         let row = |known: &RegisteredProxy| ObservedProxy {
             // Omit the request counts: they always change, and nodes save every changed report to disk.
-            report: ProxyReport {
-                requests: BTreeMap::new(),
-                ..known.report.clone()
-            },
+            report: ProxyReport { requests: BTreeMap::new(), ..known.report.clone() },
             age_ms: now.since(known.heard_at),
             by: Some(known.node),
         };
@@ -334,32 +316,25 @@ impl ProxyRegistry {
     /// next report registers it again. A subscriber of a node that no longer reports is named by its host.
     pub fn forget(&mut self, address: &str, now: Instant) -> bool {
         let was_subscriber = self.forget_subscribers(address, now);
-        let is_known = self
-            .proxies
-            .get(address)
-            .is_some_and(|known| known.silent_ms(now).is_some());
+        let is_known = self.proxies.get(address).is_some_and(|known| known.silent_ms(now).is_some());
         if is_known && let Some(known) = self.proxies.remove(address) {
             self.restarts.remove(address);
             self.forgotten.insert(address.to_owned(), now);
-            self.superseded
-                .entry(known.node)
-                .or_default()
-                .insert(address.to_owned());
+            self.superseded.entry(known.node).or_default().insert(address.to_owned());
         }
         is_known || was_subscriber
     }
 
     /// Returns the proxies that may use these pools, and may miss a switch.
     pub fn unreachable(&self, pools: &BTreeSet<&PoolName>, now: Instant) -> BTreeMap<String, ProxySilence> {
-        let silent = self
-            .proxies
-            .iter()
-            .filter(|(_, known)| may_use(&known.report, pools) && !known.is_gone(now))
-            .filter_map(|(address, known)| match known.silent_ms(now)? {
-                ms if ms >= AGENT_TIMEOUT_MS => Some((address.clone(), ProxySilence::Unreported(ms))),
-                _ if known.report.refused => Some((address.clone(), ProxySilence::Refused)),
-                _ => None,
-            });
+        let silent =
+            self.proxies.iter().filter(|(_, known)| may_use(&known.report, pools) && !known.is_gone(now)).filter_map(
+                |(address, known)| match known.silent_ms(now)? {
+                    ms if ms >= AGENT_TIMEOUT_MS => Some((address.clone(), ProxySilence::Unreported(ms))),
+                    _ if known.report.refused => Some((address.clone(), ProxySilence::Refused)),
+                    _ => None,
+                },
+            );
         let deaf = self
             .deaf_proxies(subscriptions::LISTED_MS, now)
             .into_iter()
@@ -370,10 +345,7 @@ impl ProxyRegistry {
     /// Returns the running proxies that read from a replica, each with whether it can read from the primary instead.
     pub fn readers(&self, replica: Address) -> BTreeMap<String, bool> {
         let replica = replica.to_string();
-        let running = self
-            .proxies
-            .iter()
-            .filter(|(_, known)| known.report.state != ProxyState::Fails);
+        let running = self.proxies.iter().filter(|(_, known)| known.report.state != ProxyState::Fails);
         running
             .filter_map(|(address, known)| Some((address.clone(), *known.report.routing.reads.get(&replica)?)))
             .collect()
@@ -457,10 +429,7 @@ impl ProxyRegistry {
     ) -> Vec<String> {
         let is_behind = |known: &RegisteredProxy| known.report.pools.get(pool).is_some_and(|runs| *runs < version);
         let behind = self.addresses(|known| !known.is_sentinel_aware() && is_behind(known));
-        behind
-            .chain(self.without_agent(pool, now).into_keys())
-            .filter(|proxy| !ignored.contains(proxy))
-            .collect()
+        behind.chain(self.without_agent(pool, now).into_keys()).filter(|proxy| !ignored.contains(proxy)).collect()
     }
 
     /// Returns the proxies that are [ahead of the restored pool](ProxyReport::is_ahead_of_backup) and do not
@@ -494,8 +463,7 @@ impl ProxyRegistry {
 
     /// Returns the proxies of a pool that remap keys on their own (`auto_eject_hosts`).
     pub fn ejecting(&self, pool: &PoolName) -> Vec<String> {
-        self.addresses(|known| known.report.ejects && known.report.pools.contains_key(pool))
-            .collect()
+        self.addresses(|known| known.report.ejects && known.report.pools.contains_key(pool)).collect()
     }
 
     /// Returns how well a pool's proxies can enforce its client allowlist. Sentinel-aware proxies
@@ -529,15 +497,8 @@ impl ProxyRegistry {
             .values()
             .filter(wanted)
             .filter(|known| !known.is_gone(now) && !matched.contains(known.report.address.as_str()))
-            .map(|known| ProxyRow {
-                unsubscribed: known.lacks_subscription(&subscribed),
-                ..known.row(state, now)
-            })
-            .chain(
-                self.deaf_proxies(subscriptions::RESUBSCRIBE_MS, now)
-                    .into_iter()
-                    .filter(|_| pool.is_none()),
-            )
+            .map(|known| ProxyRow { unsubscribed: known.lacks_subscription(&subscribed), ..known.row(state, now) })
+            .chain(self.deaf_proxies(subscriptions::RESUBSCRIBE_MS, now).into_iter().filter(|_| pool.is_none()))
             .collect()
     }
 }
@@ -594,13 +555,7 @@ impl RegisteredProxy {
             silent_ms,
             pools: self.report.pools.iter().map(pool).collect(),
             reads: self.report.routing.reads.keys().cloned().collect(),
-            unrouted: Vec::from_iter(
-                self.report
-                    .routing
-                    .unrouted
-                    .iter()
-                    .map(|one| UnroutedRow::new(one, state)),
-            ),
+            unrouted: Vec::from_iter(self.report.routing.unrouted.iter().map(|one| UnroutedRow::new(one, state))),
         }
     }
 }

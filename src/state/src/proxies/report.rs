@@ -123,10 +123,7 @@ impl ProxyReport {
 
     /// Whether two reports are equal apart from request rates, which change constantly.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let other = Self {
-            requests: self.requests.clone(),
-            ..other.clone()
-        };
+        let other = Self { requests: self.requests.clone(), ..other.clone() };
         *self == other
     }
 
@@ -179,8 +176,7 @@ impl ProxyState {
     /// Parses a state name from an agent's report, ignoring case. Agents cannot report `connected`.
     pub fn parse_reported(word: &[u8]) -> Option<Self> {
         let all = [Self::Runs, Self::Waits, Self::Fails];
-        all.into_iter()
-            .find(|state| word.eq_ignore_ascii_case(state.word().as_bytes()))
+        all.into_iter().find(|state| word.eq_ignore_ascii_case(state.word().as_bytes()))
     }
 }
 

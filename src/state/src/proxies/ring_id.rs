@@ -22,9 +22,7 @@ pub fn ring_id(config: &PoolConfig) -> String {
 
 /// Returns the fingerprint of the hash ring in a topology document for proxies.
 pub fn ring_id_of_document(rules: &RingConfig, servers: &[TopologyServer]) -> String {
-    let servers = servers
-        .iter()
-        .map(|server| (&server.name, server.weight, server.part_of.as_ref(), &server.group));
+    let servers = servers.iter().map(|server| (&server.name, server.weight, server.part_of.as_ref(), &server.group));
     id(rules, servers)
 }
 

@@ -25,17 +25,11 @@ fn put(state: &mut State, command: Command) -> Revision {
 /// Configures the pool with one server of this weight; its version.
 fn configure(state: &mut State, weight: u32) -> Revision {
     let name = group().name;
-    let server = PoolServer {
-        name: ServerName::new("server1").unwrap(),
-        weight,
-        group: name.clone(),
-    };
+    let server = PoolServer { name: ServerName::new("server1").unwrap(), weight, group: name.clone() };
     let on = state.pool("p").map_or(0, |pool| pool.changed);
     let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), vec![server])));
-    let mut change = FleetChange {
-        pools: BTreeMap::from([(pool(), PoolChange { on, config })]),
-        ..FleetChange::default()
-    };
+    let mut change =
+        FleetChange { pools: BTreeMap::from([(pool(), PoolChange { on, config })]), ..FleetChange::default() };
     if on == 0 {
         let new = NewGroup {
             primary: ADDRESSES[0],
@@ -55,21 +49,9 @@ fn fail_over(state: &mut State) -> Revision {
     let (group, on) = (known.id, known.version);
     put(state, Command::Learn { group, on, members });
     let on = state.groups().next().unwrap().version;
-    let proof = SwitchProof {
-        run_id: cfgserver_model::RunId::new("b"),
-        lineage: None,
-        fork: None,
-    };
+    let proof = SwitchProof { run_id: cfgserver_model::RunId::new("b"), lineage: None, fork: None };
     let primary = ADDRESSES[1];
-    put(
-        state,
-        Command::Adopt {
-            group,
-            on,
-            primary,
-            proof,
-        },
-    )
+    put(state, Command::Adopt { group, on, primary, proof })
 }
 
 fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {
@@ -117,10 +99,7 @@ fn only_bdrp_with_an_agent_can_refuse_clients() {
     let lists = registry.allowlist_support(&pool());
     assert_eq!(lists.unenforced, ["10.1.9.1:22121".to_owned()].into());
     assert_eq!(lists.shared, [(other, "10.1.9.2:22121".to_owned())].into());
-    assert_eq!(
-        registry.allowlist_support(&PoolName::new("r").unwrap()),
-        AllowlistSupport::default()
-    );
+    assert_eq!(registry.allowlist_support(&PoolName::new("r").unwrap()), AllowlistSupport::default());
 }
 
 #[test]
@@ -133,15 +112,9 @@ fn restarts_for_a_planned_change_are_few_at_a_time_and_end() {
     let waits = |number| report(number, ProxyState::Waits, old);
     let all = |runs: usize| {
         let state = |number| {
-            if number < runs {
-                (ProxyState::Runs, new)
-            } else {
-                (ProxyState::Waits, old)
-            }
+            if number < runs { (ProxyState::Runs, new) } else { (ProxyState::Waits, old) }
         };
-        (0..20)
-            .map(|number| seen(report(number, state(number).0, state(number).1), 0))
-            .collect()
+        (0..20).map(|number| seen(report(number, state(number).0, state(number).1), 0)).collect()
     };
     registry.merge(1, all(0), &state, Instant(0));
     assert!(
@@ -150,18 +123,12 @@ fn restarts_for_a_planned_change_are_few_at_a_time_and_end() {
     );
     let now = Instant(RESTART_TIMEOUT_MS);
     assert!(registry.may_restart(&waits(0), &state, now) && registry.may_restart(&waits(1), &state, now));
-    assert!(
-        !registry.may_restart(&waits(2), &state, now),
-        "two of twenty restart already"
-    );
+    assert!(!registry.may_restart(&waits(2), &state, now), "two of twenty restart already");
     assert!(registry.may_restart(&waits(0), &state, now), "asked once more");
     registry.merge(1, all(1), &state, now);
     assert!(registry.may_restart(&waits(2), &state, now), "the first is back");
     assert!(!registry.may_restart(&waits(3), &state, now));
-    assert!(
-        registry.may_restart(&waits(3), &state, now.plus(RESTART_TIMEOUT_MS)),
-        "the others take too long"
-    );
+    assert!(registry.may_restart(&waits(3), &state, now.plus(RESTART_TIMEOUT_MS)), "the others take too long");
 }
 
 #[test]
@@ -196,10 +163,7 @@ fn the_latest_report_counts_and_a_proxy_is_behind_since_its_version_is_old() {
     registry.merge(2, vec![seen(runs(new), 0)], &state, Instant(5_000));
     registry.merge(1, vec![seen(runs(old), 5_000)], &state, Instant(6_000));
     let current = row(registry, &state, 6_000);
-    assert_eq!(
-        (current.node, current.pools[0].version, current.pools[0].behind_ms),
-        (2, new, None)
-    );
+    assert_eq!((current.node, current.pools[0].version, current.pools[0].behind_ms), (2, new, None));
     registry.merge(2, Vec::new(), &state, Instant(7_000));
     assert_eq!(
         row(registry, &state, 7_000).pools[0].version,
@@ -209,12 +173,7 @@ fn the_latest_report_counts_and_a_proxy_is_behind_since_its_version_is_old() {
     let other = PoolName::new("q").unwrap();
     registry.merge(1, vec![seen(runs(new), 0)], &state, Instant(8_000));
     assert!(registry.list(Some(&other), &state, Instant(8_000)).is_empty());
-    assert!(
-        registry
-            .for_term(8, Instant(9_000))
-            .list(None, &state, Instant(9_000))
-            .is_empty()
-    );
+    assert!(registry.for_term(8, Instant(9_000)).list(None, &state, Instant(9_000)).is_empty());
 }
 
 #[test]
@@ -293,10 +252,7 @@ fn a_leader_that_is_elected_again_learns_the_proxies_at_once() {
     let mut known = KnownProxies::default();
     known.report(report(1, ProxyState::Runs, 5), DIED);
     let listed = |registry: ProxyRegistry| registry.list(None, &State::default(), DIED).len();
-    assert_eq!(
-        [1, 2].map(|term| listed(next_leader(term, 1, &mut known, DIED))),
-        [1, 1]
-    );
+    assert_eq!([1, 2].map(|term| listed(next_leader(term, 1, &mut known, DIED))), [1, 1]);
     known.note_leader(1, 2);
     assert_eq!(known.take_unsent(DIED), None);
 }
@@ -319,11 +275,7 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     let other = PoolName::new("q").unwrap();
     assert!(registry.unreachable(&BTreeSet::from([&other]), later).is_empty());
     nodes[1].apply_update(registry.take_update(2, &State::default(), later), later);
-    assert_eq!(
-        (nodes[1].unreachable_count(later), nodes[1].list(later).len()),
-        (1, 0),
-        "counted once"
-    );
+    assert_eq!((nodes[1].unreachable_count(later), nodes[1].list(later).len()), (1, 0), "counted once");
 
     // The node that the agent reported to restarts, and another node leads.
     let later = later.plus(1_000);
@@ -337,19 +289,12 @@ fn a_proxy_with_a_silent_agent_stays_known_while_nodes_and_leaders_change() {
     assert!(registry.forget(&address, later) && !registry.forget(&address, later));
     let copies = nodes[1].take_unsent(later.plus(5_000)).unwrap();
     registry.merge(2, copies, &State::default(), later.plus(5_000));
-    assert!(
-        registry.unreachable(&pools, later.plus(5_000)).is_empty(),
-        "older reports are ignored"
-    );
+    assert!(registry.unreachable(&pools, later.plus(5_000)).is_empty(), "older reports are ignored");
     nodes[1].apply_update(registry.take_update(2, &State::default(), later), later);
     assert_eq!(nodes[1].unreachable_count(later), 0);
     let again = vec![seen(report(1, ProxyState::Runs, 5), 0)];
     registry.merge(1, again, &State::default(), later.plus(6_000));
-    assert_eq!(
-        registry.list(None, &State::default(), later.plus(6_000)).len(),
-        1,
-        "it is back"
-    );
+    assert_eq!(registry.list(None, &State::default(), later.plus(6_000)).len(), 1, "it is back");
 }
 
 #[test]
@@ -357,24 +302,15 @@ fn a_restarted_node_remembers_the_proxies_of_all_nodes() {
     let mut known = KnownProxies::default();
     assert_eq!(known.take_unsaved(DIED), None, "there is none");
     known.report(report(1, ProxyState::Runs, 5), DIED);
-    let silent = ObservedProxy {
-        by: Some(2),
-        ..seen(report(2, ProxyState::Runs, 4), AGENT_TIMEOUT_MS)
-    };
-    let news = || ProxyUpdate {
-        subscribers: Subscribers::new(),
-        silent: vec![silent.clone()],
-        ..ProxyUpdate::default()
-    };
+    let silent = ObservedProxy { by: Some(2), ..seen(report(2, ProxyState::Runs, 4), AGENT_TIMEOUT_MS) };
+    let news =
+        || ProxyUpdate { subscribers: Subscribers::new(), silent: vec![silent.clone()], ..ProxyUpdate::default() };
     known.apply_update(news(), DIED);
     let saved = known.take_unsaved(DIED.plus(500)).unwrap();
     known.report(report(1, ProxyState::Runs, 5), DIED.plus(600));
     known.apply_update(news(), DIED.plus(600));
     assert_eq!(known.take_unsaved(DIED.plus(700)), None, "nothing new");
-    assert!(
-        known.take_unsaved(DIED.plus(61_000)).is_some(),
-        "when they reported last"
-    );
+    assert!(known.take_unsaved(DIED.plus(61_000)).is_some(), "when they reported last");
 
     let mut later = KnownProxies::default();
     later.restore(saved.clone(), 24 * 3_600_000, DIED);
@@ -401,10 +337,7 @@ fn a_proxy_whose_agent_changes_nodes_counts_once() {
             }
         }
         for (other, known) in nodes.iter_mut().enumerate() {
-            known.apply_update(
-                registry.take_update(other as NodeId + 1, &State::default(), now.plus(2)),
-                now.plus(2),
-            );
+            known.apply_update(registry.take_update(other as NodeId + 1, &State::default(), now.plus(2)), now.plus(2));
         }
         let listed = registry.list(None, &State::default(), now);
         assert_eq!((listed.len(), listed[0].node), (1, node));
@@ -418,10 +351,7 @@ fn a_proxy_whose_agent_changes_nodes_counts_once() {
 #[test]
 fn a_silent_proxy_without_pools_may_use_any_group() {
     let mut registry = ProxyRegistry::default();
-    let by_name = ProxyReport {
-        pools: BTreeMap::new(),
-        ..report(1, ProxyState::Runs, 5)
-    };
+    let by_name = ProxyReport { pools: BTreeMap::new(), ..report(1, ProxyState::Runs, 5) };
     registry.merge(1, vec![seen(by_name, AGENT_TIMEOUT_MS)], &State::default(), DIED);
     assert_eq!(registry.unreachable(&BTreeSet::new(), DIED).len(), 1);
 }
@@ -449,21 +379,14 @@ fn a_proxy_with_a_later_ring_than_the_backup_is_known_by_that_ring() {
     let present = state.pool("p").unwrap().config.clone();
     let outrunning =
         |registry: &ProxyRegistry, state: &State, file| registry.ahead_of_backup(state, state.pool("p").unwrap(), file);
-    assert_eq!(
-        outrunning(registry, &state, &present),
-        ["10.1.9.1:22121", "10.1.9.2:22121"]
-    );
+    assert_eq!(outrunning(registry, &state, &present), ["10.1.9.1:22121", "10.1.9.2:22121"]);
     let news = registry.take_update(2, &state, Instant(0));
     assert_eq!(news.silent.len(), 4, "every node knows them at once");
     let mut later = present.as_ref().clone();
     later.rules.hash_tag = Some(cfgserver_model::ring::HashTag::new("{}").unwrap());
     let runs_it = with_ring(1, &ring_id(&later));
     registry.merge(1, vec![seen(runs_it, 0)], &state, Instant(0));
-    assert_eq!(
-        outrunning(registry, &state, &later),
-        ["10.1.9.2:22121"],
-        "the other one runs the ring of the file"
-    );
+    assert_eq!(outrunning(registry, &state, &later), ["10.1.9.2:22121"], "the other one runs the ring of the file");
     configure(&mut state, 2);
     assert!(outrunning(registry, &state, &present).is_empty(), "a file was applied");
 }
@@ -473,10 +396,7 @@ fn the_processors_of_the_proxies_are_known_if_all_say_the_same() {
     let (state, now) = (State::default(), Instant(0));
     let mut registry = ProxyRegistry::default();
     let registry = registry.for_term(7, now);
-    let with = |number, chars| ProxyReport {
-        chars,
-        ..report(number, ProxyState::Runs, 1)
-    };
+    let with = |number, chars| ProxyReport { chars, ..report(number, ProxyState::Runs, 1) };
     let ignored = BTreeSet::from(["10.1.9.2:22121".to_owned()]);
     let chars = |registry: &ProxyRegistry| {
         [&BTreeSet::new(), &ignored].map(|ignored| registry.char_sign(&pool(), ignored, now))
@@ -517,19 +437,9 @@ fn a_subscription_belongs_to_an_agent_of_its_kind_on_its_host() {
         ("with its agent", vec![bdrp(1), agent(Bdrp, Some(1))], 1, false),
         ("on another address", vec![bdrp(1), on_another_address], 1, false),
         ("the agent tracks no pool", vec![bdrp(1), agent(Bdrp, None)], 1, true),
-        (
-            "one agent for two",
-            vec![bdrp(1), bdrp(2), agent(Bdrp, Some(1))],
-            3,
-            true,
-        ),
+        ("one agent for two", vec![bdrp(1), bdrp(2), agent(Bdrp, Some(1))], 3, true),
         ("another kind", vec![bdrp(1), agent(Netease, Some(1))], 2, true),
-        (
-            "two pools",
-            vec![netease(1, Some(0)), netease(2, None), agent(Netease, Some(1))],
-            1,
-            false,
-        ),
+        ("two pools", vec![netease(1, Some(0)), netease(2, None), agent(Netease, Some(1))], 1, false),
         ("other groups", vec![netease(1, None)], 1, false),
         ("the pool's groups", vec![netease(1, Some(0))], 1, true),
     ] {
@@ -557,12 +467,7 @@ fn expected_failure_a_bdrp_behind_a_relay_blocks_splits_despite_its_agent() {
 #[test]
 fn a_bdrp_beside_a_node_with_a_host_name_belongs_to_its_agent_at_another_node() {
     let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
-    registry.merge(
-        2,
-        vec![of_fork(Fork::Bdrp, 22_121, ProxyState::Runs, Some(1))],
-        &state,
-        now,
-    );
+    registry.merge(2, vec![of_fork(Fork::Bdrp, 22_121, ProxyState::Runs, Some(1))], &state, now);
     assert!(registry.list(None, &state, now)[0].unsubscribed);
 
     let mut local = of_fork(Fork::Bdrp, 1, ProxyState::Connected, None).report;
@@ -580,15 +485,9 @@ fn a_bdrp_beside_a_node_with_a_host_name_belongs_to_its_agent_at_another_node() 
 
 #[test]
 fn each_fork_lacks_a_rule_that_the_other_has() {
-    let rules = RingConfig {
-        distribution: cfgserver_model::ring::Distribution::Slot,
-        ..RingConfig::default()
-    };
+    let rules = RingConfig { distribution: cfgserver_model::ring::Distribution::Slot, ..RingConfig::default() };
     assert!(Fork::Netease.ring_obstacle(&rules).is_some() && Fork::Bdrp.ring_obstacle(&rules).is_none());
-    let rules = RingConfig {
-        hash: cfgserver_model::ring::KeyHash::Crc32a,
-        ..RingConfig::default()
-    };
+    let rules = RingConfig { hash: cfgserver_model::ring::KeyHash::Crc32a, ..RingConfig::default() };
     assert!(Fork::Netease.ring_obstacle(&rules).is_none() && Fork::Bdrp.ring_obstacle(&rules).is_some());
 }
 
@@ -596,12 +495,7 @@ fn each_fork_lacks_a_rule_that_the_other_has() {
 fn a_proxy_with_an_old_ring_holds_a_split_back_unless_it_is_ignored() {
     let (state, now, mut registry) = (State::default(), Instant(0), ProxyRegistry::default());
     let stock = seen(report(2, ProxyState::Runs, 1), 0);
-    registry.merge(
-        1,
-        vec![of_fork(Fork::Bdrp, 7, ProxyState::Runs, Some(1)), stock],
-        &state,
-        now,
-    );
+    registry.merge(1, vec![of_fork(Fork::Bdrp, 7, ProxyState::Runs, Some(1)), stock], &state, now);
     let ignored = BTreeSet::from(["10.1.9.1:7", "10.1.9.2:22121"].map(str::to_owned));
     assert_eq!(registry.outdated(&pool(), 2, &BTreeSet::new(), now).len(), 2);
     assert!(registry.outdated(&pool(), 2, &ignored, now).is_empty());
@@ -651,10 +545,7 @@ fn a_bdrp_is_deaf_only_if_it_has_lost_its_node_and_stays_away() {
                 registry.merge(node, if lists_it { bdrp() } else { Vec::new() }, &state, now);
             }
             let expected = is_deaf && now >= Instant(30_000);
-            let is_listed = registry
-                .list(None, &state, now)
-                .iter()
-                .any(|row| row.state_label() == "unsubscribed");
+            let is_listed = registry.list(None, &state, now).iter().any(|row| row.state_label() == "unsubscribed");
             let blocks_moves = registry.unreachable(&BTreeSet::new(), now).contains_key("10.1.9.1");
             assert_eq!(is_listed, expected, "{story}, {now:?}");
             if now >= Instant(15_000) {

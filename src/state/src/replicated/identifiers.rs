@@ -56,10 +56,7 @@ mod tests {
             ids.insert(id.into(), GroupId(group));
         }
         let groups = |ids: &GroupsById, id: &str| ids.groups(id).map(|group| group.0).collect::<Vec<_>>();
-        assert_eq!(
-            [groups(&ids, "a"), groups(&ids, "b"), groups(&ids, "c")],
-            [vec![1, 3], vec![2], vec![]]
-        );
+        assert_eq!([groups(&ids, "a"), groups(&ids, "b"), groups(&ids, "c")], [vec![1, 3], vec![2], vec![]]);
         assert_eq!(groups(&ids, ""), [4]);
         ids.remove("a", GroupId(1));
         ids.remove("b", GroupId(1));

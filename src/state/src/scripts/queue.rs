@@ -130,10 +130,7 @@ impl ScriptQueue {
             return JobResult::Unknown;
         };
         let job = &mut self.jobs[at];
-        let passing = matches!(
-            end,
-            ScriptExitStatus::Signal(_) | ScriptExitStatus::Code(Self::TRY_AGAIN)
-        );
+        let passing = matches!(end, ScriptExitStatus::Signal(_) | ScriptExitStatus::Code(Self::TRY_AGAIN));
         if passing && job.tries < Self::TRIES_MAX {
             let pause_ms = retry_ms.saturating_mul(1 << (job.tries - 1));
             job.state = JobState::Waiting(now.plus(pause_ms));
@@ -178,11 +175,8 @@ impl ScriptQueue {
     }
 
     pub fn pending(&self) -> Vec<PendingScript> {
-        let shown = |job: &Job| PendingScript {
-            command_line: job.command_line.clone(),
-            tries: job.tries,
-            state: job.state,
-        };
+        let shown =
+            |job: &Job| PendingScript { command_line: job.command_line.clone(), tries: job.tries, state: job.state };
         self.jobs.iter().map(shown).collect()
     }
 }

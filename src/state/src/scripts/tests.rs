@@ -21,16 +21,10 @@ fn full(count: usize) -> ScriptQueue {
 fn sixteen_scripts_run_at_once_in_the_order_of_their_events() {
     let mut queue = full(20);
     let started: Vec<(JobId, CommandLine)> = std::iter::from_fn(|| queue.start(Instant(5))).collect();
-    let names: Vec<&str> = started
-        .iter()
-        .map(|(_, command_line)| command_line[0].as_str())
-        .collect();
+    let names: Vec<&str> = started.iter().map(|(_, command_line)| command_line[0].as_str()).collect();
     assert_eq!(names.len(), ScriptQueue::RUNNING_MAX);
     assert_eq!((names[0], names[15]), ("/s0", "/s15"));
-    assert_eq!(
-        queue.ended(started[3].0, ScriptExitStatus::Code(0), Instant(6), RETRY_MS),
-        JobResult::Done
-    );
+    assert_eq!(queue.ended(started[3].0, ScriptExitStatus::Code(0), Instant(6), RETRY_MS), JobResult::Done);
     assert_eq!(queue.start(Instant(6)).unwrap().1, command_line("/s16"));
     assert_eq!(queue.start(Instant(6)), None);
     assert_eq!((queue.running(), queue.pending().len()), (16, 19));
@@ -80,14 +74,8 @@ fn exit_code_zero_is_success_and_two_is_not_retried() {
     ] {
         let mut queue = full(1);
         let (id, _) = queue.start(Instant(0)).unwrap();
-        assert_eq!(
-            queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS),
-            verdict
-        );
-        assert_eq!(
-            queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS),
-            JobResult::Unknown
-        );
+        assert_eq!(queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS), verdict);
+        assert_eq!(queue.ended(id, ScriptExitStatus::Code(code), Instant(1), RETRY_MS), JobResult::Unknown);
     }
 }
 
@@ -102,10 +90,7 @@ fn a_script_that_runs_too_long_is_returned_once_and_retried_like_a_failure() {
     assert_eq!(queue.overdue(Instant(60_101), 60_000), [("/s0".to_owned(), 77)]);
     assert_eq!(queue.overdue(Instant(60_102), 60_000), []);
     assert_eq!(queue.wake_at(60_000), None, "it was killed; its end follows");
-    assert_eq!(
-        queue.ended(id, ScriptExitStatus::Signal(9), Instant(60_200), RETRY_MS),
-        JobResult::Retry(RETRY_MS)
-    );
+    assert_eq!(queue.ended(id, ScriptExitStatus::Signal(9), Instant(60_200), RETRY_MS), JobResult::Retry(RETRY_MS));
     let (id, _) = queue.start(Instant(90_200)).unwrap();
     queue.started(id, 78);
     assert_eq!(queue.overdue(Instant(150_201), 60_000), [("/s0".to_owned(), 78)]);
@@ -117,13 +102,7 @@ fn pending_scripts_show_whether_they_run_or_wait() {
     let (id, _) = queue.start(Instant(7)).unwrap();
     queue.started(id, 77);
     let states: Vec<(u32, JobState)> = queue.pending().iter().map(|one| (one.tries, one.state)).collect();
-    assert_eq!(
-        states,
-        [
-            (1, JobState::Running(Instant(7), Some(77))),
-            (0, JobState::Waiting(Instant(0)))
-        ]
-    );
+    assert_eq!(states, [(1, JobState::Running(Instant(7), Some(77))), (0, JobState::Waiting(Instant(0)))]);
 }
 
 fn group(config: GroupConfig) -> Group {
@@ -154,11 +133,7 @@ fn scripts() -> GroupConfig {
 }
 
 fn event(group: &Group, kind: EventKind) -> RenderedEvent {
-    render_event(&Event {
-        revision: Some(1),
-        group: Some(group.id),
-        kind,
-    })
+    render_event(&Event { revision: Some(1), group: Some(group.id), kind })
 }
 
 fn lines(jobs: Vec<CommandLine>) -> Vec<String> {
@@ -178,47 +153,29 @@ fn a_switch_runs_both_scripts() {
     );
     assert_eq!(
         lines(scripts_for(&switch, &group, ReconfigRole::Leader)),
-        [
-            "/notify|+switch-master|g-1 10.0.0.1 1 fd00::2 2",
-            "/reconfig|g-1|leader|start|10.0.0.1|1|fd00::2|2"
-        ]
+        ["/notify|+switch-master|g-1 10.0.0.1 1 fd00::2 2", "/reconfig|g-1|leader|start|10.0.0.1|1|fd00::2|2"]
     );
     assert_eq!(
         lines(scripts_for(&switch, &group, ReconfigRole::Observer))[1],
         "/reconfig|g-1|observer|start|10.0.0.1|1|fd00::2|2"
     );
     let without_scripts = self::group(GroupConfig::default());
-    assert_eq!(
-        scripts_for(&switch, &without_scripts, ReconfigRole::Leader),
-        Vec::<CommandLine>::new()
-    );
+    assert_eq!(scripts_for(&switch, &without_scripts, ReconfigRole::Leader), Vec::<CommandLine>::new());
 }
 
 #[test]
 fn only_events_that_sentinel_warns_of_run_the_notification_script() {
     let group = group(scripts());
-    let primary = cfgserver_model::InstanceRef::Primary {
-        group: group.name.clone(),
-        address: group.primary,
-    };
+    let primary = cfgserver_model::InstanceRef::Primary { group: group.name.clone(), address: group.primary };
     let down = event(&group, EventKind::Down(primary.clone()));
-    assert_eq!(
-        lines(scripts_for(&down, &group, ReconfigRole::Leader)),
-        ["/notify|+sdown|master g-1 10.0.0.1 1"]
-    );
+    assert_eq!(lines(scripts_for(&down, &group, ReconfigRole::Leader)), ["/notify|+sdown|master g-1 10.0.0.1 1"]);
     let rebooted = event(&group, EventKind::Reboot(primary));
-    assert_eq!(
-        scripts_for(&rebooted, &group, ReconfigRole::Leader),
-        Vec::<CommandLine>::new()
-    );
+    assert_eq!(scripts_for(&rebooted, &group, ReconfigRole::Leader), Vec::<CommandLine>::new());
 }
 
 #[test]
 fn the_role_is_leader_only_on_the_leader_of_a_managed_group() {
-    let observed = group(GroupConfig {
-        mode: GroupMode::Observe,
-        ..scripts()
-    });
+    let observed = group(GroupConfig { mode: GroupMode::Observe, ..scripts() });
     assert_eq!(ReconfigRole::of(&group(scripts()), true), ReconfigRole::Leader);
     assert_eq!(ReconfigRole::of(&group(scripts()), false), ReconfigRole::Observer);
     assert_eq!(ReconfigRole::of(&observed, true), ReconfigRole::Observer);

@@ -175,9 +175,7 @@ pub fn client_info_option(option: &[u8]) -> Reply {
 
 /// CLIENT SETINFO with a value that would break CLIENT LIST.
 pub fn client_info_value(option: &str) -> Reply {
-    Reply::error(format!(
-        "ERR {option} cannot contain spaces, newlines or special characters."
-    ))
+    Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."))
 }
 
 /// CLIENT LIST TYPE of an unknown type.
@@ -188,9 +186,7 @@ pub fn client_type(name: &[u8]) -> Reply {
 /// SET, DEBUG: the value is invalid for the option.
 pub fn wrong_value(value: &[u8], command: &str, option: &[u8]) -> Reply {
     let (value, option) = (echo(value), echo(option));
-    Reply::error(format!(
-        "ERR Invalid argument '{value}' for SENTINEL {command} '{option}'"
-    ))
+    Reply::error(format!("ERR Invalid argument '{value}' for SENTINEL {command} '{option}'"))
 }
 
 /// SET, DEBUG: a value in milliseconds is so small that it must have been meant as seconds.
@@ -205,9 +201,7 @@ pub fn too_few_ms(value: &[u8], command: &str, option: &[u8]) -> Reply {
 /// SET, DEBUG: no such option, or its value is missing.
 pub fn unknown_option(command: &str, option: &[u8]) -> Reply {
     let option = echo(option);
-    Reply::error(format!(
-        "ERR Unknown option or number of arguments for SENTINEL {command} '{option}'"
-    ))
+    Reply::error(format!("ERR Unknown option or number of arguments for SENTINEL {command} '{option}'"))
 }
 
 /// Returns the error for a control character in the argument at `index`. `request` is the
@@ -417,9 +411,7 @@ pub fn no_good_primary(why: &str) -> Reply {
     if why.is_empty() {
         return Reply::error(NO_GOOD_PRIMARY);
     }
-    Reply::error(format!(
-        "NOGOODPRIMARY Primary cannot take part in a coordinated failover: {why}"
-    ))
+    Reply::error(format!("NOGOODPRIMARY Primary cannot take part in a coordinated failover: {why}"))
 }
 
 /// Returns a generic `ERR` reply with a human-readable reason.

@@ -130,9 +130,7 @@ impl EndpointLookup<'_> {
     fn by(&self, address: Address, states: fn(StateTransition<'_>) -> [&State; 2]) -> Endpoint {
         let outside = |around| {
             let mut groups = states(around).into_iter().filter_map(|state| state.group(self.group?));
-            groups
-                .find(|group| group.members.contains_key(&address))?
-                .outside_address(address)
+            groups.find(|group| group.members.contains_key(&address))?.outside_address(address)
         };
         if let Some(outside) = self.around.filter(|_| self.is_outside).and_then(outside) {
             return outside;
@@ -140,10 +138,7 @@ impl EndpointLookup<'_> {
         let naming = |around: &StateTransition<'_>| around.after.header().shared.naming();
         let around = self.around.filter(|around| naming(around) == AnnounceMode::Names);
         let states = around.map(states);
-        let groups = states
-            .into_iter()
-            .flatten()
-            .filter_map(|state| state.group(self.group?));
+        let groups = states.into_iter().flatten().filter_map(|state| state.group(self.group?));
         let host = groups.filter_map(|group| group.hosts.get(&address)).next().cloned();
         Endpoint { address, host }
     }
@@ -161,16 +156,10 @@ pub fn render_event_with_hosts(event: &Event, around: StateTransition<'_>) -> Re
 
 /// Renders the events of a transition for the outside port. A switch there is a change of the primary's outside address.
 pub fn render_outside_events(events: &[Event], around: StateTransition<'_>) -> Vec<RenderedEvent> {
-    let mut rendered: Vec<RenderedEvent> = events
-        .iter()
-        .map(|event| published(event, Some(around), true))
-        .collect();
+    let mut rendered: Vec<RenderedEvent> = events.iter().map(|event| published(event, Some(around), true)).collect();
     rendered.retain(|event| event.switch.as_ref().is_none_or(|(from, to)| from != to));
-    let switched: BTreeSet<GroupId> = rendered
-        .iter()
-        .filter(|event| event.switch.is_some())
-        .filter_map(|event| event.group)
-        .collect();
+    let switched: BTreeSet<GroupId> =
+        rendered.iter().filter(|event| event.switch.is_some()).filter_map(|event| event.group).collect();
     let naming = around.after.header().shared.naming().outside();
     for (id, group) in around.after.groups_changed_since(around.before) {
         let (Some(before), Some(after)) = (around.before.group(id), group) else {
@@ -179,24 +168,14 @@ pub fn render_outside_events(events: &[Event], around: StateTransition<'_>) -> V
         let from = before.primary_endpoint(naming);
         let to = after.primary_endpoint(naming);
         if from != to && !after.unproven && !switched.contains(&id) {
-            rendered.push(RenderedEvent::switch(
-                id,
-                &after.name,
-                Some(around.after.revision()),
-                from,
-                to,
-            ));
+            rendered.push(RenderedEvent::switch(id, &after.name, Some(around.after.revision()), from, to));
         }
     }
     rendered
 }
 
 fn published(event: &Event, around: Option<StateTransition<'_>>, is_outside: bool) -> RenderedEvent {
-    let places = EndpointLookup {
-        around,
-        is_outside,
-        group: event.group,
-    };
+    let places = EndpointLookup { around, is_outside, group: event.group };
     let (channel, mut payload) = render(&event.kind, &places);
     while payload.len() > PAYLOAD_BYTES_MAX {
         payload.pop();
@@ -206,10 +185,9 @@ fn published(event: &Event, around: Option<StateTransition<'_>>, is_outside: boo
         _ => None,
     };
     let monitored = match &event.kind {
-        EventKind::Monitor {
-            primary: InstanceRef::Primary { group, address },
-            ..
-        } => Some((group.clone(), places.of(*address))),
+        EventKind::Monitor { primary: InstanceRef::Primary { group, address }, .. } => {
+            Some((group.clone(), places.of(*address)))
+        }
         _ => None,
     };
     RenderedEvent {
@@ -250,52 +228,34 @@ fn render(kind: &EventKind, places: &EndpointLookup<'_>) -> (&'static str, Strin
     let about =
         |channel: &'static str, instance: &InstanceRef| (channel, InstanceDetails(instance, places).to_string());
     match kind {
-        EventKind::Monitor { primary, quorum } => (
-            "+monitor",
-            format!("{} quorum {quorum}", InstanceDetails(primary, places)),
-        ),
+        EventKind::Monitor { primary, quorum } => {
+            ("+monitor", format!("{} quorum {quorum}", InstanceDetails(primary, places)))
+        }
         EventKind::Set { primary, option, value } => {
             ("+set", format!("{} {option} {value}", InstanceDetails(primary, places)))
         }
-        EventKind::Outage { primary, votes, quorum } => (
-            "+odown",
-            format!("{} #quorum {votes}/{quorum}", InstanceDetails(primary, places)),
-        ),
+        EventKind::Outage { primary, votes, quorum } => {
+            ("+odown", format!("{} #quorum {votes}/{quorum}", InstanceDetails(primary, places)))
+        }
         EventKind::NewEpoch(epoch) => ("+new-epoch", epoch.to_string()),
-        EventKind::Switch { group, from, to } => (
-            SWITCH_CHANNEL,
-            switch_payload(group, &places.former(*from), &places.of(*to)),
-        ),
-        EventKind::RoleChange {
-            instance,
-            to_primary,
-            agrees,
-        } => {
+        EventKind::Switch { group, from, to } => {
+            (SWITCH_CHANNEL, switch_payload(group, &places.former(*from), &places.of(*to)))
+        }
+        EventKind::RoleChange { instance, to_primary, agrees } => {
             let channel = if *agrees { "+role-change" } else { "-role-change" };
             let role = if *to_primary { "master" } else { "slave" };
-            (
-                channel,
-                format!("{} new reported role is {role}", InstanceDetails(instance, places)),
-            )
+            (channel, format!("{} new reported role is {role}", InstanceDetails(instance, places)))
         }
-        EventKind::NodeMoved {
-            primary,
-            my_id,
-            host,
-            port,
-        } => {
-            let (host, port) = places
-                .of_node(my_id)
-                .unwrap_or_else(|| (host.to_string(), port.to_string()));
+        EventKind::NodeMoved { primary, my_id, host, port } => {
+            let (host, port) = places.of_node(my_id).unwrap_or_else(|| (host.to_string(), port.to_string()));
             (
                 "+sentinel-address-switch",
                 format!("{} ip {host} port {port} for {my_id}", InstanceDetails(primary, places)),
             )
         }
-        EventKind::LostWrites { instance, loss } => (
-            "+lost-writes",
-            format!("{} {}", InstanceDetails(instance, places), format_loss(loss)),
-        ),
+        EventKind::LostWrites { instance, loss } => {
+            ("+lost-writes", format!("{} {}", InstanceDetails(instance, places), format_loss(loss)))
+        }
         EventKind::Topology { pool, version } => (TOPOLOGY_CHANNEL, format!("{pool} {version}")),
         EventKind::Reads { pool, version } => (READS_CHANNEL, format!("{pool} {version}")),
         EventKind::Tilt { entered: true } => ("+tilt", "#tilt mode entered".to_owned()),
@@ -360,25 +320,13 @@ impl fmt::Display for InstanceDetails<'_> {
             InstanceRef::Primary { group, address } => {
                 write!(f, "master {group} {}", HostAndPort(&places.of(*address)))
             }
-            InstanceRef::Replica {
-                group,
-                address,
-                primary,
-            } => {
+            InstanceRef::Replica { group, address, primary } => {
                 let replica = places.of(*address);
                 write!(f, "slave {replica} {}", HostAndPort(&replica))?;
                 write!(f, " @ {group} {}", HostAndPort(&places.of(*primary)))
             }
-            InstanceRef::Node {
-                group,
-                my_id,
-                host,
-                port,
-                primary,
-            } => {
-                let (host, port) = places
-                    .of_node(my_id)
-                    .unwrap_or_else(|| (host.to_string(), port.to_string()));
+            InstanceRef::Node { group, my_id, host, port, primary } => {
+                let (host, port) = places.of_node(my_id).unwrap_or_else(|| (host.to_string(), port.to_string()));
                 write!(f, "sentinel {my_id} {host} {port}")?;
                 write!(f, " @ {group} {}", HostAndPort(&places.of(*primary)))
             }
@@ -395,10 +343,7 @@ mod tests {
     }
 
     fn primary() -> InstanceRef {
-        InstanceRef::Primary {
-            group: GroupName::new("g-1").unwrap(),
-            address: at(1),
-        }
+        InstanceRef::Primary { group: GroupName::new("g-1").unwrap(), address: at(1) }
     }
 
     fn replica() -> InstanceRef {
@@ -410,58 +355,27 @@ mod tests {
     }
 
     fn shown(kind: EventKind) -> String {
-        let published = render_event(&Event {
-            revision: Some(3),
-            group: Some(GroupId(1)),
-            kind,
-        });
+        let published = render_event(&Event { revision: Some(3), group: Some(GroupId(1)), kind });
         format!("{} {}", published.channel, String::from_utf8_lossy(&published.payload))
     }
 
     #[test]
     fn payloads_that_are_more_than_an_instance_have_sentinels_words() {
-        let set = EventKind::Set {
-            primary: primary(),
-            option: "quorum".into(),
-            value: "3".into(),
-        };
-        let role = |to_primary, agrees| EventKind::RoleChange {
-            instance: replica(),
-            to_primary,
-            agrees,
-        };
+        let set = EventKind::Set { primary: primary(), option: "quorum".into(), value: "3".into() };
+        let role = |to_primary, agrees| EventKind::RoleChange { instance: replica(), to_primary, agrees };
         let v6 = "slave [::1]:2 ::1 2 @ g-1 10.0.0.1 1";
         assert_eq!(shown(set), "+set master g-1 10.0.0.1 1 quorum 3");
-        assert_eq!(
-            shown(role(true, false)),
-            format!("-role-change {v6} new reported role is master")
-        );
-        assert_eq!(
-            shown(role(false, true)),
-            format!("+role-change {v6} new reported role is slave")
-        );
+        assert_eq!(shown(role(true, false)), format!("-role-change {v6} new reported role is master"));
+        assert_eq!(shown(role(false, true)), format!("+role-change {v6} new reported role is slave"));
         assert_eq!(shown(EventKind::Tilt { entered: true }), "+tilt #tilt mode entered");
         assert_eq!(shown(EventKind::Tilt { entered: false }), "-tilt #tilt mode exited");
         assert_eq!(shown(EventKind::NewEpoch(7)), "+new-epoch 7");
-        let error = EventKind::ScriptError {
-            path: "/a b".into(),
-            signal: 9,
-            code: 0,
-        };
-        let timeout = EventKind::ScriptTimeout {
-            path: "/a".into(),
-            process: 77,
-        };
+        let error = EventKind::ScriptError { path: "/a b".into(), signal: 9, code: 0 };
+        let timeout = EventKind::ScriptTimeout { path: "/a".into(), process: 77 };
         assert_eq!(shown(error), "-script-error /a b 9 0");
         assert_eq!(shown(timeout), "-script-timeout /a 77");
-        assert_eq!(
-            shown(EventKind::Reset(primary())),
-            "+reset-master master g-1 10.0.0.1 1"
-        );
-        assert_eq!(
-            shown(EventKind::ConvertToReplica(replica())),
-            format!("+convert-to-slave {v6}")
-        );
+        assert_eq!(shown(EventKind::Reset(primary())), "+reset-master master g-1 10.0.0.1 1");
+        assert_eq!(shown(EventKind::ConvertToReplica(replica())), format!("+convert-to-slave {v6}"));
     }
 
     #[test]
@@ -477,16 +391,9 @@ mod tests {
 
     #[test]
     fn a_payload_is_cut_at_sentinels_limit_between_characters() {
-        let set = EventKind::Set {
-            primary: primary(),
-            option: "auth-user".into(),
-            value: "\u{e9}".repeat(2000).into(),
-        };
-        let published = render_event(&Event {
-            revision: Some(3),
-            group: Some(GroupId(1)),
-            kind: set,
-        });
+        let set =
+            EventKind::Set { primary: primary(), option: "auth-user".into(), value: "\u{e9}".repeat(2000).into() };
+        let published = render_event(&Event { revision: Some(3), group: Some(GroupId(1)), kind: set });
         assert!(published.payload.len() <= PAYLOAD_BYTES_MAX);
         assert!(published.payload.len() > PAYLOAD_BYTES_MAX - 4);
         assert!(std::str::from_utf8(&published.payload).is_ok());

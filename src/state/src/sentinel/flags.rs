@@ -104,10 +104,7 @@ mod tests {
                 to_run_id: None,
                 to_replid: None,
             });
-            let times = ClockReading {
-                log: Timestamp(1_000),
-                ..ClockReading::default()
-            };
+            let times = ClockReading { log: Timestamp(1_000), ..ClockReading::default() };
             let now = Instant(1_000);
             let sighting = up_sighting(healthy_info("b", Role::Primary), Instant(replied_at));
             replica_flags(&group, ADDRESSES[1], Some(&sighting), RenderTime { now, times })

@@ -80,16 +80,9 @@ impl GroupLines {
         }
         let mut lines = InfoText::default();
         for (index, (group, sighting)) in listed.iter().enumerate() {
-            lines.line(
-                format_args!("master{index}"),
-                group_line(group, sighting.as_ref(), nodes, naming),
-            );
+            lines.line(format_args!("master{index}"), group_line(group, sighting.as_ref(), nodes, naming));
         }
-        Self {
-            text: lines.into_string(),
-            listed: listed.len(),
-            groups: all,
-        }
+        Self { text: lines.into_string(), listed: listed.len(), groups: all }
     }
 }
 

@@ -80,11 +80,7 @@ impl PrimaryEntry<'_> {
         fields.put("config-epoch", group.config_epoch);
         fields.put("num-slaves", group.replicas().count());
         fields.put("num-other-sentinels", self.other_nodes);
-        for row in [
-            &settings::QUORUM,
-            &settings::FAILOVER_TIMEOUT,
-            &settings::PARALLEL_SYNCS,
-        ] {
+        for row in [&settings::QUORUM, &settings::FAILOVER_TIMEOUT, &settings::PARALLEL_SYNCS] {
             fields.put(row.name, self.value(row));
         }
         for row in [&settings::NOTIFICATION_SCRIPT, &settings::CLIENT_RECONFIG_SCRIPT] {
@@ -101,23 +97,11 @@ impl PrimaryEntry<'_> {
         fields.put("revision", self.revision);
         let whole = self.selection == FieldSelection::All;
         let mut own = ExtensionFields { whole, fields };
-        for row in [
-            &settings::MODE,
-            &settings::IDENTITY,
-            &settings::REFUSED_AFTER,
-            &settings::REBOOT_DOWN_AFTER,
-        ] {
+        for row in [&settings::MODE, &settings::IDENTITY, &settings::REFUSED_AFTER, &settings::REBOOT_DOWN_AFTER] {
             own.put(row.name, self.value(row), self.was_changed(row));
         }
         own.text("last-abort", &self.last_abort());
-        own.text(
-            "lost-writes",
-            &self
-                .group
-                .lost
-                .as_ref()
-                .map_or_else(String::new, |known| format_loss(&known.loss)),
-        );
+        own.text("lost-writes", &self.group.lost.as_ref().map_or_else(String::new, |known| format_loss(&known.loss)));
         own.text("last-error", self.sighting.map_or("", Sighting::last_error));
         own.text("warning", &self.warnings.join("; "));
         for row in [&settings::AUTH_USER, &settings::RENAME_COMMAND] {
@@ -130,10 +114,7 @@ impl PrimaryEntry<'_> {
                 own.put(name, self.value(row), self.was_changed(row));
             }
         }
-        own.text(
-            "failover-held",
-            self.failover_hold.as_ref().map_or("", |held| &held.why),
-        );
+        own.text("failover-held", self.failover_hold.as_ref().map_or("", |held| &held.why));
         own.put("failover-held-ms", self.held_ms(), self.failover_hold.is_some());
         self.repointing_fields(fields);
     }
@@ -162,8 +143,7 @@ impl PrimaryEntry<'_> {
     /// unknown.
     fn held_ms(&self) -> i64 {
         let Some(held) = &self.failover_hold else { return 0 };
-        held.left_ms
-            .map_or(-1, |left_ms| i64::try_from(left_ms).unwrap_or(i64::MAX))
+        held.left_ms.map_or(-1, |left_ms| i64::try_from(left_ms).unwrap_or(i64::MAX))
     }
 
     fn last_abort(&self) -> String {
@@ -348,9 +328,7 @@ pub fn node_role_name(role: NodeRole) -> &'static str {
 
 /// Returns the run id from `INFO`, else the recorded one, else an empty string.
 fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a str {
-    let seen = sighting
-        .and_then(|sighting| sighting.last_info.as_ref())
-        .map(|info| &info.run_id);
+    let seen = sighting.and_then(|sighting| sighting.last_info.as_ref()).map(|info| &info.run_id);
     let recorded = member.and_then(|member| member.run_id.as_ref());
     seen.or(recorded).map_or("", RunId::as_str)
 }
@@ -413,10 +391,7 @@ impl EntryFields {
 
     fn silence(&mut self, sighting: Option<&Sighting>, now: Instant) {
         let age = |then: Option<Instant>| then.map_or(0, |then| now.since(then));
-        self.put(
-            "last-ping-sent",
-            age(sighting.and_then(|sighting| sighting.ping_sent_at)),
-        );
+        self.put("last-ping-sent", age(sighting.and_then(|sighting| sighting.ping_sent_at)));
         self.put("last-ok-ping-reply", age(sighting.map(|sighting| sighting.ok_reply_at)));
         self.put("last-ping-reply", age(sighting.map(|sighting| sighting.reply_at)));
         if let Some(since) = sighting.and_then(down_since) {
@@ -458,10 +433,7 @@ mod tests {
 
     #[test]
     fn a_master_entry_shows_each_setting_once_unless_it_is_hidden() {
-        let group = Group {
-            config: everything_changed(),
-            ..group()
-        };
+        let group = Group { config: everything_changed(), ..group() };
         for extent in [FieldSelection::All, FieldSelection::NonDefault] {
             let entry = PrimaryEntry {
                 group: &group,
@@ -472,15 +444,10 @@ mod tests {
                 revision: 1,
                 foreign: Vec::new(),
                 failover_hold: None,
-                moment: RenderTime {
-                    now: Instant(0),
-                    times: ClockReading::default(),
-                },
+                moment: RenderTime { now: Instant(0), times: ClockReading::default() },
                 selection: extent,
             };
-            let Reply::Record(fields) = entry.render() else {
-                panic!("a map")
-            };
+            let Reply::Record(fields) = entry.render() else { panic!("a map") };
             let times = |name: &str| fields.fields().filter(|(known, _)| *known == name.as_bytes()).count();
             for row in TABLE {
                 let (name, expected) = match row.in_master {

@@ -49,11 +49,8 @@ pub fn warnings_without_users(group: &Group, electorate: usize, seen: &dyn Sight
     if group.manages_minimum() {
         warnings.extend(about_confirmed_writes(group, seen));
     } else if let Some(record) = &group.durability {
-        let denies = |address: &Address| {
-            refused
-                .get(address)
-                .is_some_and(|all| all.contains(&RequiredCommand::CONFIG_SET))
-        };
+        let denies =
+            |address: &Address| refused.get(address).is_some_and(|all| all.contains(&RequiredCommand::CONFIG_SET));
         let stuck = Vec::from_iter(record.configured.iter().copied().filter(denies));
         warnings.extend((!stuck.is_empty()).then(|| {
             format!(
@@ -88,14 +85,12 @@ fn about_confirmed_writes(group: &Group, seen: &dyn Sightings) -> impl Iterator<
         )
     });
     let primary = seen.sighting(group.id, group.primary).and_then(|seen| seen.last_info);
-    let scripts = primary
-        .filter(|info| !info.release.applies_minimum_to_scripts())
-        .map(|info| {
-            format!(
-                "the primary runs {}: before Redis 6.2.7, scripts keep writing to an isolated primary",
-                info.release.label()
-            )
-        });
+    let scripts = primary.filter(|info| !info.release.applies_minimum_to_scripts()).map(|info| {
+        format!(
+            "the primary runs {}: before Redis 6.2.7, scripts keep writing to an isolated primary",
+            info.release.label()
+        )
+    });
     excluded.into_iter().chain(scripts)
 }
 
@@ -115,9 +110,7 @@ pub fn config_denied(seen: &dyn Sightings, group: &Group) -> Option<String> {
 /// Describes a denied command, and the consequence of lacking it.
 fn lost(permission: &RequiredCommand) -> String {
     let command = permission.command;
-    permission
-        .consequence
-        .map_or_else(|| command.to_owned(), |loss| format!("{command} ({loss})"))
+    permission.consequence.map_or_else(|| command.to_owned(), |loss| format!("{command} ({loss})"))
 }
 
 fn first<T: ToString>(things: &[T]) -> String {
@@ -142,9 +135,7 @@ mod tests {
 
     #[test]
     fn a_few_things_are_named_and_the_others_counted() {
-        let addresses: Vec<Address> = (1..=5)
-            .map(|host| format!("10.0.0.{host}:1").parse().unwrap())
-            .collect();
+        let addresses: Vec<Address> = (1..=5).map(|host| format!("10.0.0.{host}:1").parse().unwrap()).collect();
         assert_eq!(first(&addresses[..2]), "10.0.0.1:1, 10.0.0.2:1");
         assert_eq!(first(&addresses), "10.0.0.1:1, 10.0.0.2:1, 10.0.0.3:1 and 2 more");
     }

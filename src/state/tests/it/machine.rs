@@ -35,10 +35,7 @@ fn run_id(port: u16) -> RunId {
 fn member(port: u16) -> Member {
     Member {
         run_id: Some(run_id(port)),
-        lineage: Some(Lineage {
-            replid: "aaaa".into(),
-            replid2: None,
-        }),
+        lineage: Some(Lineage { replid: "aaaa".into(), replid2: None }),
         synced: true,
         non_empty: true,
         quarantine: None,
@@ -80,26 +77,16 @@ impl TestedState {
 
     fn done(&mut self, command: Command) -> Vec<Event> {
         let applied = self.apply(command);
-        assert!(
-            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
-            "{:?}",
-            applied.outcome
-        );
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{:?}", applied.outcome);
         applied.events
     }
 
     fn refused(&mut self, command: Command) -> Rejection {
         let before = self.state.clone();
         let applied = self.apply(command);
-        let CommandOutcome::Rejected(rejection) = applied.outcome else {
-            panic!("accepted: {:?}", applied.outcome)
-        };
+        let CommandOutcome::Rejected(rejection) = applied.outcome else { panic!("accepted: {:?}", applied.outcome) };
         assert!(applied.events.is_empty());
-        assert_eq!(
-            self.state.all_records()[1..],
-            before.all_records()[1..],
-            "a rejection changed a group"
-        );
+        assert_eq!(self.state.all_records()[1..], before.all_records()[1..], "a rejection changed a group");
         assert_eq!(self.state.revision(), before.revision());
         rejection
     }
@@ -112,18 +99,14 @@ impl TestedState {
     fn with_group() -> Self {
         let mut world = Self::default();
         world.done(monitor("g", 1, 2));
-        let Group {
-            id: group, version: on, ..
-        } = world.group("g");
+        let Group { id: group, version: on, .. } = world.group("g");
         let members = [1, 2, 3].map(|port| (at(port), member(port))).into();
         world.done(Command::Learn { group, on, members });
         world
     }
 
     fn open(&self, candidate: u16) -> Command {
-        let Group {
-            id: group, version: on, ..
-        } = self.group("g");
+        let Group { id: group, version: on, .. } = self.group("g");
         let (candidate, run_id) = (at(candidate), run_id(candidate));
         Command::OpenFailover {
             group,
@@ -139,60 +122,27 @@ impl TestedState {
     }
 
     fn complete(&self, promoted: u16) -> Command {
-        let Group {
-            id: group,
-            version: on,
-            epoch,
-            ..
-        } = self.group("g");
-        Command::CompletePromotion {
-            group,
-            on,
-            epoch,
-            proof: proof(promoted),
-        }
+        let Group { id: group, version: on, epoch, .. } = self.group("g");
+        Command::CompletePromotion { group, on, epoch, proof: proof(promoted) }
     }
 
     fn abort(&self, fault: FailoverAbortReason) -> Command {
-        let Group {
-            id: group,
-            version: on,
-            epoch,
-            ..
-        } = self.group("g");
-        Command::AbortFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        }
+        let Group { id: group, version: on, epoch, .. } = self.group("g");
+        Command::AbortFailover { group, on, epoch, fault }
     }
 }
 
 fn proof(promoted: u16) -> SwitchProof {
-    SwitchProof {
-        run_id: run_id(promoted),
-        lineage: None,
-        fork: None,
-    }
+    SwitchProof { run_id: run_id(promoted), lineage: None, fork: None }
 }
 
 fn monitor(group: &str, port: u16, quorum: u32) -> Command {
-    Command::Monitor {
-        host: None,
-        name: name(group),
-        primary: at(port),
-        quorum,
-        settings: Vec::new(),
-    }
+    Command::Monitor { host: None, name: name(group), primary: at(port), quorum, settings: Vec::new() }
 }
 
 fn kinds(events: &[Event]) -> Vec<String> {
     let kind = |event: &Event| format!("{:?}", event.kind);
-    events
-        .iter()
-        .map(|event| kind(event).split([' ', '(', '{']).next().unwrap().to_owned())
-        .collect()
+    events.iter().map(|event| kind(event).split([' ', '(', '{']).next().unwrap().to_owned()).collect()
 }
 
 #[test]
@@ -221,22 +171,13 @@ fn monitor_of_the_address_after_a_switch_is_ok() {
 #[test]
 fn set_is_all_or_nothing() {
     let mut world = TestedState::with_group();
-    let set = |settings| Command::Set {
-        name: name("g"),
-        settings,
-    };
+    let set = |settings| Command::Set { name: name("g"), settings };
     let bad = vec![Setting::Quorum(5), Setting::ParallelSyncs(0)];
     assert_eq!(world.refused(set(bad)), Rejection::Invalid);
     assert_eq!(world.group("g").config.quorum, 2);
-    let events = world.done(set(vec![
-        Setting::Quorum(5),
-        Setting::AuthPass("secret".to_owned().into()),
-    ]));
+    let events = world.done(set(vec![Setting::Quorum(5), Setting::AuthPass("secret".to_owned().into())]));
     assert_eq!(kinds(&events), ["Set", "Set"]);
-    assert!(
-        !format!("{events:?}").contains("secret"),
-        "secrets are masked in events"
-    );
+    assert!(!format!("{events:?}").contains("secret"), "secrets are masked in events");
     assert_eq!(world.group("g").config.quorum, 5);
 }
 
@@ -244,10 +185,7 @@ fn set_is_all_or_nothing() {
 fn a_command_planned_on_an_older_version_is_refused() {
     let mut world = TestedState::with_group();
     let planned = world.open(2);
-    world.done(Command::Set {
-        name: name("g"),
-        settings: vec![Setting::Quorum(1)],
-    });
+    world.done(Command::Set { name: name("g"), settings: vec![Setting::Quorum(1)] });
     assert_eq!(world.refused(planned), Rejection::Moved);
 }
 
@@ -255,13 +193,9 @@ fn a_command_planned_on_an_older_version_is_refused() {
 fn reset_forgets_only_what_it_is_told_and_not_between_the_commits() {
     let mut world = TestedState::with_group();
     let reset = |world: &TestedState, forget: &[u16]| {
-        let Group {
-            id: group, version: on, ..
-        } = world.group("g");
+        let Group { id: group, version: on, .. } = world.group("g");
         let forget: BTreeSet<_> = forget.iter().map(|port| at(*port)).collect();
-        Command::Reset {
-            groups: vec![ResetGroup { group, on, forget }],
-        }
+        Command::Reset { groups: vec![ResetGroup { group, on, forget }] }
     };
     world.done(world.open(2));
     assert_eq!(world.refused(reset(&world, &[3])), Rejection::InProgress);
@@ -269,20 +203,13 @@ fn reset_forgets_only_what_it_is_told_and_not_between_the_commits() {
     let applied = world.apply(reset(&world, &[2, 3]));
     assert_eq!(applied.outcome, CommandOutcome::Count(1));
     let group = world.group("g");
-    assert_eq!(
-        group.members.keys().copied().collect::<Vec<_>>(),
-        [at(1), at(2)],
-        "never the primary"
-    );
+    assert_eq!(group.members.keys().copied().collect::<Vec<_>>(), [at(1), at(2)], "never the primary");
     assert!(group.members[&at(2)].synced, "what makes a promotion safe is kept");
 }
 
 #[test]
 fn time_never_goes_back() {
-    let mut world = TestedState {
-        now: 1_000,
-        ..TestedState::default()
-    };
+    let mut world = TestedState { now: 1_000, ..TestedState::default() };
     world.done(monitor("g", 1, 1));
     world.now = 5;
     world.done(monitor("h", 2, 1));
@@ -293,14 +220,8 @@ fn time_never_goes_back() {
 fn a_member_of_another_group_is_not_adopted() {
     let mut world = TestedState::with_group();
     world.done(monitor("h", 7, 1));
-    let Group {
-        id: group, version: on, ..
-    } = world.group("h");
-    world.done(Command::Learn {
-        group,
-        on,
-        members: [(at(3), member(3))].into(),
-    });
+    let Group { id: group, version: on, .. } = world.group("h");
+    world.done(Command::Learn { group, on, members: [(at(3), member(3))].into() });
     assert!(!world.group("h").members.contains_key(&at(3)));
     assert_eq!(world.state.group_at(at(3)).unwrap().name, name("g"));
 }
@@ -313,10 +234,7 @@ fn records_give_the_state_back() {
     let pairs = records.into_iter().map(|record| (record.key, record.value.unwrap()));
     let again = State::from_records(pairs).unwrap();
     assert_eq!(again, world.state);
-    assert!(matches!(
-        world.group("g").failover.unwrap().stage,
-        FailoverStage::Promote
-    ));
+    assert!(matches!(world.group("g").failover.unwrap().stage, FailoverStage::Promote));
 }
 
 /// A node writes once for several entries.
@@ -351,10 +269,7 @@ fn the_groups_that_moved_since_a_revision_are_found_in_the_order_of_the_log() {
     let before = world.state.revision();
     assert_eq!(moved(&world, before), [""; 0]);
     world.done(monitor("later", 7000, 1));
-    world.done(Command::Set {
-        name: name("g"),
-        settings: vec![Setting::Quorum(3)],
-    });
+    world.done(Command::Set { name: name("g"), settings: vec![Setting::Quorum(3)] });
     assert_eq!(moved(&world, before), ["later"], "a setting is no move");
     world.done(world.open(2));
     world.done(world.complete(2));

@@ -42,17 +42,11 @@ impl Draft {
         let name = name(self.group);
         let known = state.group_named(name.as_str());
         let group = known.map_or(GroupId(99), |group| group.id);
-        let on = known
-            .map_or(0, |group| group.version)
-            .saturating_sub(u64::from(self.stale));
+        let on = known.map_or(0, |group| group.version).saturating_sub(u64::from(self.stale));
         let epoch = known.map_or(0, |group| group.epoch);
         let parting = self.parting(state);
         let candidate = at(self.port);
-        let proof = SwitchProof {
-            run_id: run_id(self.port),
-            lineage: None,
-            fork: None,
-        };
+        let proof = SwitchProof { run_id: run_id(self.port), lineage: None, fork: None };
         match self.kind {
             2 if self.flag => Command::Name {
                 group,
@@ -83,35 +77,16 @@ impl Draft {
                 settings: Vec::new(),
             },
             1 => Command::Remove { name },
-            2 => Command::Set {
-                name,
-                settings: vec![Setting::Quorum(u32::from(self.port % 3))],
-            },
+            2 => Command::Set { name, settings: vec![Setting::Quorum(u32::from(self.port % 3))] },
             3 => {
                 let forget = [candidate].into();
-                Command::Reset {
-                    groups: vec![ResetGroup { group, on, forget }],
-                }
+                Command::Reset { groups: vec![ResetGroup { group, on, forget }] }
             }
-            4 | 5 => Command::Learn {
-                group,
-                on,
-                members: [(candidate, self.member())].into(),
-            },
-            6 => Command::Outage {
-                group,
-                on,
-                votes: 2,
-                silent_ms: None,
-                replicas: BTreeMap::new(),
-            },
+            4 | 5 => Command::Learn { group, on, members: [(candidate, self.member())].into() },
+            6 => Command::Outage { group, on, votes: 2, silent_ms: None, replicas: BTreeMap::new() },
             7 => Command::OutageOver { group, on },
             8 | 9 => {
-                let kind = if self.flag {
-                    FailoverKind::Automatic
-                } else {
-                    FailoverKind::Operator
-                };
+                let kind = if self.flag { FailoverKind::Automatic } else { FailoverKind::Operator };
                 Command::OpenFailover {
                     group,
                     on,
@@ -124,66 +99,26 @@ impl Draft {
                     gap_ms: None,
                 }
             }
-            10 | 11 => Command::CompletePromotion {
-                group,
-                on,
-                epoch,
-                proof,
-            },
-            12 => Command::AbortFailover {
-                group,
-                on,
-                epoch,
-                fault: FailoverAbortReason::Timeout,
-            },
+            10 | 11 => Command::CompletePromotion { group, on, epoch, proof },
+            12 => Command::AbortFailover { group, on, epoch, fault: FailoverAbortReason::Timeout },
             13 => {
                 let step = if self.flag { ReconfStep::Sent } else { ReconfStep::Done };
-                Command::Reconfigured {
-                    group,
-                    on,
-                    epoch,
-                    steps: [(candidate, step)].into(),
-                }
+                Command::Reconfigured { group, on, epoch, steps: [(candidate, step)].into() }
             }
-            14 => Command::EndFailover {
-                group,
-                on,
-                epoch,
-                timed_out: self.flag,
-            },
-            16 => Command::ApplyFleet {
-                change: Box::new(self.fleet_change(state)),
-            },
-            18 => Command::ApplyFleet {
-                change: Box::new(self.new_split(state)),
-            },
+            14 => Command::EndFailover { group, on, epoch, timed_out: self.flag },
+            16 => Command::ApplyFleet { change: Box::new(self.fleet_change(state)) },
+            18 => Command::ApplyFleet { change: Box::new(self.new_split(state)) },
             19..=22 if parting.is_some() => parting.unwrap_or(Command::Noop),
             19 | 20 => Command::OpenSplit {
                 group,
                 on,
                 candidate,
                 run_id: run_id(self.port),
-                twin: SplitCandidate {
-                    address: at(self.twin()),
-                    run_id: run_id(self.twin()),
-                },
+                twin: SplitCandidate { address: at(self.twin()), run_id: run_id(self.twin()) },
             },
-            21 | 22 => Command::CompleteSplit {
-                group,
-                on,
-                epoch,
-                twin: proof.clone(),
-                proof,
-            },
-            23 => Command::Planned {
-                change: self.split_step(state, group),
-            },
-            _ => Command::Adopt {
-                group,
-                on,
-                primary: candidate,
-                proof,
-            },
+            21 | 22 => Command::CompleteSplit { group, on, epoch, twin: proof.clone(), proof },
+            23 => Command::Planned { change: self.split_step(state, group) },
+            _ => Command::Adopt { group, on, primary: candidate, proof },
         }
     }
 
@@ -228,11 +163,7 @@ impl Draft {
         let (.., split) = state.splits().find(|(_, _, split)| split.is_pending() && !self.stale)?;
         let group = state.group_named(split.from.as_str())?;
         let (id, on) = (group.id, group.version);
-        let proof = |run_id: &RunId| SwitchProof {
-            run_id: run_id.clone(),
-            lineage: None,
-            fork: None,
-        };
+        let proof = |run_id: &RunId| SwitchProof { run_id: run_id.clone(), lineage: None, fork: None };
         if let Some(failover) = &group.failover {
             return Some(Command::CompleteSplit {
                 group: id,
@@ -244,19 +175,9 @@ impl Draft {
         }
         let process = |address: &Address| Some((*address, group.members.get(address)?.run_id.clone()?));
         let stays = |address: &&Address| !split.instances.contains(address);
-        let (candidate, run_id) = group
-            .replicas()
-            .map(|(address, _)| address)
-            .filter(stays)
-            .find_map(process)?;
+        let (candidate, run_id) = group.replicas().map(|(address, _)| address).filter(stays).find_map(process)?;
         let (address, twin) = split.instances.iter().find_map(process)?;
-        Some(Command::OpenSplit {
-            group: id,
-            on,
-            candidate,
-            run_id,
-            twin: SplitCandidate { address, run_id: twin },
-        })
+        Some(Command::OpenSplit { group: id, on, candidate, run_id, twin: SplitCandidate { address, run_id: twin } })
     }
 
     /// Server s0 or s1 of a pool gets a group of its own, with an instance or two that copy its old group.
@@ -264,11 +185,8 @@ impl Draft {
         let pool = PoolName::new(format!("p-{}", self.port % 2)).unwrap();
         let from = name(self.group);
         let new = name((self.group + 1 + u8::from(self.flag)) % 3);
-        let copies = |port: &u16| {
-            state
-                .group_named(from.as_str())
-                .is_some_and(|group| group.members.contains_key(&at(*port)))
-        };
+        let copies =
+            |port: &u16| state.group_named(from.as_str()).is_some_and(|group| group.members.contains_key(&at(*port)));
         let instances = [self.twin(), self.twin() % 5 + 1];
         let split = Split {
             from: from.clone(),
@@ -284,10 +202,7 @@ impl Draft {
             stage: SplitStage::Copying,
             histories: BTreeMap::new(),
         };
-        FleetChange {
-            splits: BTreeMap::from([(pool, BTreeMap::from([(new, split)]))]),
-            ..FleetChange::default()
-        }
+        FleetChange { splits: BTreeMap::from([(pool, BTreeMap::from([(new, split)]))]), ..FleetChange::default() }
     }
 
     /// The next step of any split; or the group that is to split gives it up.
@@ -299,49 +214,29 @@ impl Draft {
         };
         let on = split.version;
         let change = match &split.stage {
-            SplitStage::Cleaning { left } => SplitChange::Cleaned {
-                on,
-                group: left.iter().next().unwrap_or(new).clone(),
-            },
+            SplitStage::Cleaning { left } => {
+                SplitChange::Cleaned { on, group: left.iter().next().unwrap_or(new).clone() }
+            }
             _ => SplitChange::Followed { on },
         };
-        PlannedWorkChange::Split {
-            pool: pool.name.clone(),
-            group: new.clone(),
-            change,
-        }
+        PlannedWorkChange::Split { pool: pool.name.clone(), group: new.clone(), change }
     }
 
     fn member(&self) -> Member {
-        Member {
-            run_id: Some(run_id(self.port)),
-            synced: !self.stale,
-            ..Member::default()
-        }
+        Member { run_id: Some(run_id(self.port)), synced: !self.stale, ..Member::default() }
     }
 }
 
 /// What clients get that ask for these names.
 fn known_primaries(state: &State, names: &[GroupName]) -> BTreeMap<GroupName, Address> {
-    let group = |name: &GroupName| {
-        state
-            .group_named(name.as_str())
-            .or_else(|| state.group_before_split(name.as_str()))
-    };
+    let group = |name: &GroupName| state.group_named(name.as_str()).or_else(|| state.group_before_split(name.as_str()));
     let known = |name: &GroupName| Some((name.clone(), group(name)?.primary));
     names.iter().filter_map(known).collect()
 }
 
 fn draft() -> impl Strategy<Value = Draft> {
-    (0..24_u8, 0..3_u8, 1..6_u16, prop::bool::weighted(0.1), any::<bool>()).prop_map(
-        |(kind, group, port, stale, flag)| Draft {
-            kind,
-            group,
-            port,
-            stale,
-            flag,
-        },
-    )
+    (0..24_u8, 0..3_u8, 1..6_u16, prop::bool::weighted(0.1), any::<bool>())
+        .prop_map(|(kind, group, port, stale, flag)| Draft { kind, group, port, stale, flag })
 }
 
 proptest! {

@@ -33,12 +33,7 @@ enum Stage {
 impl PasswordRollout {
     /// Gives the nodes this instance's password as their second one, once. A wrong password thus locks them out of no other instance.
     pub(super) async fn offer(&mut self, config: &RunConfig, nodes: &Mutex<Nodes<'_>>) -> anyhow::Result<()> {
-        let Some(password) = config
-            .password
-            .initial
-            .as_ref()
-            .filter(|_| self.stage == Stage::NotOffered)
-        else {
+        let Some(password) = config.password.initial.as_ref().filter(|_| self.stage == Stage::NotOffered) else {
             return Ok(());
         };
         let offering = async {
@@ -83,9 +78,7 @@ impl PasswordRollout {
             }
         }
         let mut nodes = nodes.lock().await;
-        let settled = nodes
-            .set(&["auth-pass", &as_word(password), "other-auth-pass", ""])
-            .await;
+        let settled = nodes.set(&["auth-pass", &as_word(password), "other-auth-pass", ""]).await;
         settled.context("cannot make this instance's password the group's auth-pass")?;
         // An empty override would show as drift from the fleet file. Without the permission, that is all that it costs.
         _ = nodes.inherit("other-auth-pass").await;

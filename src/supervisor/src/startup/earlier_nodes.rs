@@ -32,21 +32,14 @@ pub(super) struct Waits {
 
 impl Startup<'_, '_> {
     pub(super) async fn decide_alone(&mut self, me: &StartReport, group: &Group) -> anyhow::Result<Role> {
-        if group.primary.is(me) {
-            self.restart_as_primary(me, group).await
-        } else {
-            self.join(me, group).await
-        }
+        if group.primary.is(me) { self.restart_as_primary(me, group).await } else { self.join(me, group).await }
     }
 
     /// Fails if the primary has changed, or is about to, since `seen` was read.
     async fn confirm(&mut self, seen: &Group) -> anyhow::Result<()> {
         let is_same =
             |now: Group| !now.is_promoting && !seen.is_promoting && now.primary.address == seen.primary.address;
-        ensure!(
-            self.nodes.group().await?.is_some_and(is_same),
-            "a failover is in progress"
-        );
+        ensure!(self.nodes.group().await?.is_some_and(is_same), "a failover is in progress");
         Ok(())
     }
 
@@ -90,11 +83,8 @@ impl Startup<'_, '_> {
         }
         self.confirm(group).await?;
         // Choose the replica here: until the primary is judged down, the leader ranks by offsets that are seconds old.
-        let running = group
-            .replicas
-            .iter()
-            .zip(&replicas)
-            .filter_map(|(replica, info)| Some((replica, info.as_ref()?)));
+        let running =
+            group.replicas.iter().zip(&replicas).filter_map(|(replica, info)| Some((replica, info.as_ref()?)));
         let running =
             running.filter(|(_, info)| was_linked(info) && info.priority != Some(0) && !group.primary.is_down);
         let best = running.max_by_key(|(_, info)| (Reverse(info.priority), info.offset()));
@@ -103,10 +93,7 @@ impl Startup<'_, '_> {
             has_data: self.config.redis.saved_ms().is_some(),
             awaits_replicas: self.config.redis.is_persistent()
                 && now.since(*self.waits.primary_since.get_or_insert(now)) < REPLICAS_WAIT_MS,
-            was_refused: self
-                .waits
-                .refused_since
-                .is_some_and(|since| now.since(since) >= REFUSED_MS),
+            was_refused: self.waits.refused_since.is_some_and(|since| now.since(since) >= REFUSED_MS),
             has_unseen_replica,
             replicas,
         };
@@ -172,11 +159,7 @@ impl RestartFacts {
         if self.has_data {
             // Only a replica that kept running can have writes that the primary did not save.
             let has_better = any(was_linked) && !self.was_refused;
-            return if has_better {
-                RestartStep::FailOver
-            } else {
-                RestartStep::Start
-            };
+            return if has_better { RestartStep::FailOver } else { RestartStep::Start };
         }
         let lacks_replica = self.awaits_replicas && self.replicas.iter().any(Option::is_none);
         let is_unsettled = lacks_replica || any(|replica| replica.loading);
@@ -209,63 +192,19 @@ mod tests {
         for (case, has_data, awaits_replicas, was_refused, replicas, step) in [
             ("a new group", false, true, false, vec![], Start),
             ("a crash", true, true, false, vec![running.clone(), None], FailOver),
-            (
-                "a crash, and the leader refuses",
-                true,
-                true,
-                true,
-                vec![running.clone()],
-                Start,
-            ),
+            ("a crash, and the leader refuses", true, true, true, vec![running.clone()], Start),
             ("a cold start", true, true, false, vec![restarted.clone(), None], Start),
             ("a lost volume", false, true, false, vec![running, None], FailOver),
-            (
-                "a lost volume at a cold start",
-                false,
-                true,
-                false,
-                vec![empty.clone(), None],
-                Wait,
-            ),
+            ("a lost volume at a cold start", false, true, false, vec![empty.clone(), None], Wait),
             ("a replica is loading", false, false, false, vec![loading], Wait),
-            (
-                "a better replica may return",
-                false,
-                true,
-                true,
-                vec![restarted.clone(), None],
-                Wait,
-            ),
-            (
-                "old data is better than none",
-                false,
-                true,
-                true,
-                vec![restarted],
-                FailOverToOldData,
-            ),
-            (
-                "all volumes are lost",
-                false,
-                true,
-                false,
-                vec![empty.clone(), empty],
-                Start,
-            ),
+            ("a better replica may return", false, true, true, vec![restarted.clone(), None], Wait),
+            ("old data is better than none", false, true, true, vec![restarted], FailOverToOldData),
+            ("all volumes are lost", false, true, false, vec![empty.clone(), empty], Start),
             ("a cache waits for nobody", false, false, false, vec![None], Start),
         ] {
-            let facts = RestartFacts {
-                has_data,
-                awaits_replicas,
-                was_refused,
-                has_unseen_replica: false,
-                replicas,
-            };
+            let facts = RestartFacts { has_data, awaits_replicas, was_refused, has_unseen_replica: false, replicas };
             assert_eq!(facts.next_step(), step, "{case}");
-            let unsure = RestartFacts {
-                has_unseen_replica: true,
-                ..facts
-            };
+            let unsure = RestartFacts { has_unseen_replica: true, ..facts };
             assert_eq!(unsure.next_step(), if was_refused { step } else { FailOver }, "{case}");
         }
     }

@@ -71,14 +71,9 @@ impl Startup<'_, '_> {
             has_seen_members: self.has_seen_members,
             running,
         };
-        let primary = facts
-            .primary()
-            .with_context(|| format!("the nodes have no group {group}"))?;
+        let primary = facts.primary().with_context(|| format!("the nodes have no group {group}"))?;
         let is_due = self.clock.now().since(missing_since) >= CREATE_AFTER_MS;
-        ensure!(
-            is_due,
-            "the nodes have no group {group}: waiting in case it has a running primary"
-        );
+        ensure!(is_due, "the nodes have no group {group}: waiting in case it has a running primary");
         let primary = match primary {
             Primary::This => name.clone(),
             Primary::Running(address) => self.name_of(address).await,
@@ -91,23 +86,18 @@ impl Startup<'_, '_> {
 
     /// Returns the host name that an instance announces, since a pod's address does not last; or else its address.
     async fn name_of(&self, address: Address) -> HostPort {
-        let announced = Instance::at(self.config, place(address))
-            .setting("replica-announce-ip")
-            .await;
+        let announced = Instance::at(self.config, place(address)).setting("replica-announce-ip").await;
         match announced {
-            Ok(host) if resolve(&host).await.is_ok_and(|ips| ips.contains(&address.ip)) => HostPort {
-                host,
-                port: address.port,
-            },
+            Ok(host) if resolve(&host).await.is_ok_and(|ips| ips.contains(&address.ip)) => {
+                HostPort { host, port: address.port }
+            }
             _ => place(address),
         }
     }
 }
 
 async fn addresses_of(name: &HostPort) -> anyhow::Result<Vec<Address>> {
-    let ips = resolve(&name.host)
-        .await
-        .with_context(|| format!("cannot resolve {}", name.host))?;
+    let ips = resolve(&name.host).await.with_context(|| format!("cannot resolve {}", name.host))?;
     let with_port = |ip: IpAddr| Address { ip, port: name.port };
     Ok(ips.into_iter().map(with_port).collect())
 }
@@ -147,16 +137,12 @@ impl Facts<'_> {
     fn primary(&self) -> anyhow::Result<Primary> {
         let (masters, replicas): (Vec<_>, Vec<_>) =
             self.running.iter().partition(|(_, info)| info.role == Role::Primary);
-        let best = replicas
-            .iter()
-            .max_by_key(|(_, info)| (info.keys > 0, info.data_offset()));
+        let best = replicas.iter().max_by_key(|(_, info)| (info.keys > 0, info.data_offset()));
         match (masters.as_slice(), best) {
             ([(address, master)], _) => {
                 let follows = |info: &InstanceInfo| {
-                    let has_its_stream = info
-                        .position()
-                        .zip(master.position())
-                        .is_some_and(|(own, its)| own.replid == its.replid);
+                    let has_its_stream =
+                        info.position().zip(master.position()).is_some_and(|(own, its)| own.replid == its.replid);
                     has_its_stream || info.primary == Some(*address)
                 };
                 match replicas.iter().find(|(_, info)| info.keys > 0 && !follows(info)) {
@@ -190,10 +176,7 @@ impl Facts<'_> {
         let is_named = replica.primary_host.eq_ignore_ascii_case(&self.me.host) && replica.primary_port == self.me.port;
         let follows_me = is_named || replica.primary.is_some_and(|source| self.me.has_address(source));
         let is_current = self.saved_ms.is_some_and(|saved_ms| {
-            self.has_append_only_file
-                || replica
-                    .primary_link_down_ms
-                    .is_some_and(|ms| saved_ms <= ms + SHUTDOWN_MS)
+            self.has_append_only_file || replica.primary_link_down_ms.is_some_and(|ms| saved_ms <= ms + SHUTDOWN_MS)
         });
         follows_me && self.source.is_none() && !replica.loading && (is_current || replica.keys == 0)
     }
@@ -261,10 +244,7 @@ mod tests {
         assert_eq!(primary(&|_| {}), Some(Primary::This));
         assert_eq!(primary(&|facts| facts.is_first = false), None);
         assert_eq!(primary(&|facts| facts.has_seen_members = true), None);
-        assert_eq!(
-            primary(&|facts| facts.source = Some((place(second), true))),
-            Some(Primary::Stopped(place(second)))
-        );
+        assert_eq!(primary(&|facts| facts.source = Some((place(second), true))), Some(Primary::Stopped(place(second))));
         assert_eq!(primary(&|facts| facts.source = Some((place(second), false))), None);
 
         let beside = |running: Vec<InstanceInfo>, saved_ms| {
@@ -273,18 +253,11 @@ mod tests {
                 facts.running = [second, third].into_iter().zip(running.clone()).collect();
             })
         };
-        assert_eq!(
-            beside(vec![master(), replica_of(second, 0)], None),
-            Some(Primary::Running(second))
-        );
+        assert_eq!(beside(vec![master(), replica_of(second, 0)], None), Some(Primary::Running(second)));
         assert_eq!(beside(vec![master(), replica_of(own, 0)], None), None, "a stray master");
         assert_eq!(beside(vec![master(), master()], None), None);
         assert_eq!(beside(vec![replica_of(own, 3_000)], Some(3_500)), Some(Primary::This));
-        assert_eq!(
-            beside(vec![replica_of(own, 3_000)], Some(60_000)),
-            None,
-            "an old snapshot"
-        );
+        assert_eq!(beside(vec![replica_of(own, 3_000)], Some(60_000)), None, "an old snapshot");
         assert_eq!(beside(vec![replica_of(own, 3_000)], None), None, "no snapshot");
         assert_eq!(beside(vec![replica_of(third, 3_000)], Some(0)), None, "another primary");
     }

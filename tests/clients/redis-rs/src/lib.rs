@@ -19,38 +19,23 @@ impl Handle {
     /// A client for the primary or a replica of a group, which asks the nodes at these ports of 127.0.0.1. The environment
     /// has the login on the nodes, and the CA of their certificates, if there are any.
     pub fn new(group: &str, ports: &[String], kind: SentinelServerType) -> Self {
-        let ca = std::env::var("NODES_CA")
-            .ok()
-            .map(|file| std::fs::read(file).expect("a CA file"));
+        let ca = std::env::var("NODES_CA").ok().map(|file| std::fs::read(file).expect("a CA file"));
         let nodes = ports.iter().map(|port| {
             let (host, port) = ("127.0.0.1".to_owned(), port.parse().expect("a port"));
             match ca {
                 None => ConnectionAddr::Tcp(host, port),
-                Some(_) => ConnectionAddr::TcpTls {
-                    host,
-                    port,
-                    insecure: false,
-                    tls_params: None,
-                },
+                Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
             }
         });
         let mut builder = SentinelClientBuilder::new(nodes, group, kind).expect("addresses");
         if let (Ok(user), Ok(password)) = (std::env::var("NODES_USER"), std::env::var("NODES_PASSWORD")) {
-            builder = builder
-                .set_client_to_sentinel_username(user)
-                .set_client_to_sentinel_password(password);
+            builder = builder.set_client_to_sentinel_username(user).set_client_to_sentinel_password(password);
         }
         if ca.is_some() {
-            let certificates = TlsCertificates {
-                client_tls: None,
-                root_cert: ca,
-            };
+            let certificates = TlsCertificates { client_tls: None, root_cert: ca };
             builder = builder.set_client_to_sentinel_certificates(certificates);
         }
-        Self {
-            client: builder.build().expect("a client"),
-            connection: None,
-        }
+        Self { client: builder.build().expect("a client"), connection: None }
     }
 
     fn run<T>(&mut self, act: impl FnOnce(&mut Connection) -> RedisResult<T>) -> RedisResult<T> {

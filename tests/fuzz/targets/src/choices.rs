@@ -42,8 +42,6 @@ impl Choices<'_> {
     pub(super) fn text(&mut self, length_max: u8) -> String {
         let length = self.below(length_max + 1);
         let letters = ['a', 'B', '7', '0', ' ', ',', '\n', '\r', ':', '\0', 'ü', '\u{1F980}'];
-        (0..length)
-            .map(|_| letters[usize::from(self.below(letters.len() as u8))])
-            .collect()
+        (0..length).map(|_| letters[usize::from(self.below(letters.len() as u8))]).collect()
     }
 }

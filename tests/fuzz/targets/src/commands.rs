@@ -33,14 +33,8 @@ fn run_id(choices: &mut Choices<'_>) -> RunId {
 fn lineage(choices: &mut Choices<'_>) -> Option<Lineage> {
     let replid = |choice: u8| Arc::from(format!("data-{choice}"));
     match choices.below(16) {
-        both @ 8.. => Some(Lineage {
-            replid: replid(both % 4),
-            replid2: Some(replid(both / 4)),
-        }),
-        one @ 4.. => Some(Lineage {
-            replid: replid(one % 4),
-            replid2: None,
-        }),
+        both @ 8.. => Some(Lineage { replid: replid(both % 4), replid2: Some(replid(both / 4)) }),
+        one @ 4.. => Some(Lineage { replid: replid(one % 4), replid2: None }),
         _ => None,
     }
 }
@@ -63,11 +57,7 @@ fn member(choices: &mut Choices<'_>) -> Member {
 }
 
 fn proof(choices: &mut Choices<'_>) -> SwitchProof {
-    SwitchProof {
-        run_id: run_id(choices),
-        lineage: lineage(choices),
-        fork: None,
-    }
+    SwitchProof { run_id: run_id(choices), lineage: lineage(choices), fork: None }
 }
 
 /// Any setting of the table with any value, also such as no request can bring.
@@ -79,10 +69,7 @@ fn setting(choices: &mut Choices<'_>) -> Setting {
         SettingValueKind::Count { set, .. } => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
         SettingValueKind::Text(set) | SettingValueKind::Program { set, .. } => set(choices.text(8)),
         SettingValueKind::Choice(words) => words[usize::from(choices.below(words.len() as u8))].1.clone(),
-        SettingValueKind::Renamed => Setting::RenameCommand {
-            command: choices.text(4),
-            to: choices.text(4),
-        },
+        SettingValueKind::Renamed => Setting::RenameCommand { command: choices.text(4), to: choices.text(4) },
         SettingValueKind::Outside => {
             let text = format!("inside:{}=outside:{}", 1 + choices.below(3), 1 + choices.below(3));
             Setting::SomeOutside(cfgserver_model::OutsideAddresses::parse(&text).unwrap_or_default())
@@ -100,31 +87,17 @@ fn shared(choices: &mut Choices<'_>) -> SharedSetting {
     match choices.below(4) {
         0 => SharedSetting::ResolveHostnames(choices.one_in(2)),
         1 => SharedSetting::AnnounceHostnames(choices.one_in(2)),
-        2 => SharedSetting::AnnounceHost {
-            node,
-            host: choices.text(8),
-        },
-        _ => SharedSetting::AnnouncePort {
-            node,
-            port: u16::from(choices.byte()),
-        },
+        2 => SharedSetting::AnnounceHost { node, host: choices.text(8) },
+        _ => SharedSetting::AnnouncePort { node, port: u16::from(choices.byte()) },
     }
 }
 
 fn node(choices: &mut Choices<'_>) -> Node {
     Node {
-        address: if choices.one_in(8) {
-            choices.text(12)
-        } else {
-            "10.0.0.9:26379".to_owned()
-        },
+        address: if choices.one_in(8) { choices.text(12) } else { "10.0.0.9:26379".to_owned() },
         incarnation: choices.text(4),
         my_id: MyId(choices.text(4).into()),
-        role: if choices.one_in(2) {
-            NodeRole::Learner
-        } else {
-            NodeRole::Voter
-        },
+        role: if choices.one_in(2) { NodeRole::Learner } else { NodeRole::Voter },
         labels: BTreeMap::from([(choices.text(2), choices.text(2))]),
     }
 }
@@ -140,21 +113,13 @@ fn fault(choices: &mut Choices<'_>) -> FailoverAbortReason {
 }
 
 fn step(choices: &mut Choices<'_>) -> ReconfStep {
-    let steps = [
-        ReconfStep::Waiting,
-        ReconfStep::Sent,
-        ReconfStep::InProgress,
-        ReconfStep::Done,
-        ReconfStep::GivenUp,
-    ];
+    let steps = [ReconfStep::Waiting, ReconfStep::Sent, ReconfStep::InProgress, ReconfStep::Done, ReconfStep::GivenUp];
     steps[usize::from(choices.below(5))]
 }
 
 /// Some of a few, as a map.
 fn some<T>(choices: &mut Choices<'_>, value: impl Fn(&mut Choices<'_>) -> T) -> BTreeMap<Address, T> {
-    (0..choices.below(4))
-        .map(|_| (address(choices), value(choices)))
-        .collect()
+    (0..choices.below(4)).map(|_| (address(choices), value(choices))).collect()
 }
 
 /// A replica that could be promoted, and its process; anything when there is none or when chance wants it.
@@ -178,18 +143,10 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
     let epoch = close(known.as_ref().map_or(0, |group| group.epoch), choices);
     let flag = choices.one_in(2);
     match kind {
-        0 if flag => Command::Share {
-            settings: (0..choices.below(4)).map(|_| shared(choices)).collect(),
-        },
-        0 if odd => Command::Raise {
-            level: u32::from(choices.below(4)),
-        },
+        0 if flag => Command::Share { settings: (0..choices.below(4)).map(|_| shared(choices)).collect() },
+        0 if odd => Command::Raise { level: u32::from(choices.below(4)) },
         0 => Command::Noop,
-        9 if flag => Command::Name {
-            group,
-            on,
-            hosts: some(choices, host),
-        },
+        9 if flag => Command::Name { group, on, hosts: some(choices, host) },
         1 => Command::Monitor {
             host: Some(host(choices)).filter(|_| odd),
             name,
@@ -199,10 +156,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
         },
         3 if flag => {
             let from = known.map_or_else(|| address(choices), |group| group.primary);
-            let to = Address {
-                port: from.port,
-                ..address(choices)
-            };
+            let to = Address { port: from.port, ..address(choices) };
             Command::Readdress { group, on, from, to }
         }
         4 if flag => {
@@ -212,11 +166,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 group,
                 on,
                 address: known.as_ref().map_or_else(|| address(choices), |group| group.primary),
-                others: members
-                    .into_iter()
-                    .skip(1)
-                    .chain(odd.then(|| address(choices)))
-                    .collect(),
+                others: members.into_iter().skip(1).chain(odd.then(|| address(choices))).collect(),
             }
         }
         2 => Command::Configure {
@@ -227,10 +177,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
             settings: (0..choices.below(3)).map(|_| setting(choices)).collect(),
         },
         3 => Command::Remove { name },
-        4 => Command::Set {
-            name,
-            settings: (0..choices.below(4)).map(|_| setting(choices)).collect(),
-        },
+        4 => Command::Set { name, settings: (0..choices.below(4)).map(|_| setting(choices)).collect() },
         5 => {
             let forget = some(choices, |_| ()).into_keys().collect();
             let mut groups = vec![ResetGroup { group, on, forget }];
@@ -239,11 +186,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
             }
             Command::Reset { groups }
         }
-        6 | 7 => Command::Learn {
-            group,
-            on,
-            members: some(choices, member),
-        },
+        6 | 7 => Command::Learn { group, on, members: some(choices, member) },
         8 => Command::Outage {
             group,
             on,
@@ -253,12 +196,8 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
         },
         9 => Command::OutageOver { group, on },
         10 | 11 => {
-            let kinds = [
-                FailoverKind::Automatic,
-                FailoverKind::Operator,
-                FailoverKind::Emptied,
-                FailoverKind::Coordinated,
-            ];
+            let kinds =
+                [FailoverKind::Automatic, FailoverKind::Operator, FailoverKind::Emptied, FailoverKind::Coordinated];
             let (candidate, run_id) = candidate(choices, known.as_ref());
             Command::OpenFailover {
                 group,
@@ -277,48 +216,14 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
             if let Some(failover) = known.and_then(|group| group.failover.clone()).filter(|_| !odd) {
                 proof.run_id = failover.candidate_run_id;
             }
-            Command::CompletePromotion {
-                group,
-                on,
-                epoch,
-                proof,
-            }
+            Command::CompletePromotion { group, on, epoch, proof }
         }
-        13 => Command::AbortFailover {
-            group,
-            on,
-            epoch,
-            fault: fault(choices),
-        },
-        14 => Command::Reconfigured {
-            group,
-            on,
-            epoch,
-            steps: some(choices, step),
-        },
-        15 => Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out: flag,
-        },
-        16 => Command::Adopt {
-            group,
-            on,
-            primary: address(choices),
-            proof: proof(choices),
-        },
-        17 => Command::Repaired {
-            group,
-            on,
-            member: address(choices),
-            was_primary: flag,
-        },
-        18 => Command::Nodes {
-            nodes: (0..choices.below(4))
-                .map(|_| (choices.number(), node(choices)))
-                .collect(),
-        },
+        13 => Command::AbortFailover { group, on, epoch, fault: fault(choices) },
+        14 => Command::Reconfigured { group, on, epoch, steps: some(choices, step) },
+        15 => Command::EndFailover { group, on, epoch, timed_out: flag },
+        16 => Command::Adopt { group, on, primary: address(choices), proof: proof(choices) },
+        17 => Command::Repaired { group, on, member: address(choices), was_primary: flag },
+        18 => Command::Nodes { nodes: (0..choices.below(4)).map(|_| (choices.number(), node(choices))).collect() },
         _ => Command::Found {
             protected: false,
             defaults: Default::default(),

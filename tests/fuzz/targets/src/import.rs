@@ -24,21 +24,14 @@ pub(super) fn gives_one_plan(bytes: &[u8]) {
         groups: BTreeMap::new(),
     };
     let plan = ImportPlan::new(&source, &present, &ImportOptions::default());
-    assert_eq!(
-        plan.to_text(),
-        ImportPlan::new(&source, &present, &ImportOptions::default()).to_text()
-    );
+    assert_eq!(plan.to_text(), ImportPlan::new(&source, &present, &ImportOptions::default()).to_text());
     assert_eq!(plan.groups.len(), source.groups.len());
     for group in &plan.groups {
         let words: usize = group.requests().iter().map(Vec::len).sum();
         match &group.change {
             ImportChange::Monitor(new) => {
                 // Names are taken from then on.
-                let names = if matches!(new.primary, SentinelEndpoint::Named(..)) {
-                    5
-                } else {
-                    0
-                };
+                let names = if matches!(new.primary, SentinelEndpoint::Named(..)) { 5 } else { 0 };
                 // Each command that is called otherwise is an option, the command and its name.
                 let setting = |value: &ImportValue| match value {
                     ImportValue::RenamedCommands(names) => 3 * names.len(),

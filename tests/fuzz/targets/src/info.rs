@@ -87,18 +87,13 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
     };
     let replid = |key| lines.id(key).filter(|id| !id.trim_matches('0').is_empty());
     let up = lines.is("master_link_status", "up");
-    let down_s = lines
-        .last(&["master_link_down_since_seconds"])
-        .and_then(|value| value.parse::<i64>().ok());
+    let down_s = lines.last(&["master_link_down_since_seconds"]).and_then(|value| value.parse::<i64>().ok());
     let down_ms = down_s
         .filter(|seconds| *seconds >= 0)
         .map(|seconds| seconds as u64)
         .filter(|seconds| number("uptime_in_seconds").is_none_or(|uptime| uptime >= *seconds))
         .map(|seconds| seconds.saturating_mul(1_000));
-    let port = lines
-        .last(&["master_port"])
-        .and_then(|value| value.parse().ok())
-        .unwrap_or(0_u16);
+    let port = lines.last(&["master_port"]).and_then(|value| value.parse().ok()).unwrap_or(0_u16);
     let host = lines.text("master_host");
     let priority = lines.last(&["slave_priority", "replica_priority"]);
     let count = |line: &str, name: &str| {
@@ -125,9 +120,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
     });
     Ok(InstanceInfo {
         run_id,
-        config_file: Some(lines.text("config_file"))
-            .filter(|path| !path.is_empty())
-            .map(Into::into),
+        config_file: Some(lines.text("config_file")).filter(|path| !path.is_empty()).map(Into::into),
         primary_silent_ms: lines.number("master_last_io_seconds_ago").saturating_mul(1_000),
         unsaved_changes: lines.number("rdb_changes_since_last_save"),
         release: match lines.text("valkey_version") {
@@ -136,10 +129,9 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         },
         role,
         is_active_replica: takes_writes,
-        lineage: replid("master_replid").filter(|_| !takes_writes).map(|first| Lineage {
-            replid: first.into(),
-            replid2: replid("master_replid2").map(Into::into),
-        }),
+        lineage: replid("master_replid")
+            .filter(|_| !takes_writes)
+            .map(|first| Lineage { replid: first.into(), replid2: replid("master_replid2").map(Into::into) }),
         second_offset: lines.number("second_repl_offset"),
         primary_offset: lines.number("master_repl_offset"),
         replica_offset: lines.number("slave_repl_offset"),
@@ -173,9 +165,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
             limit: lines.number("maxmemory"),
             installed: lines.number("total_system_memory"),
             uncounted: lines.number("mem_not_counted_for_evict"),
-            evicts: lines
-                .last(&["maxmemory_policy"])
-                .is_some_and(|policy| policy != "noeviction"),
+            evicts: lines.last(&["maxmemory_policy"]).is_some_and(|policy| policy != "noeviction"),
         },
         aof: aof(&lines),
         aof_bytes: lines.number("aof_current_size"),
@@ -190,9 +180,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
             .0
             .iter()
             .any(|(key, value)| key == "module" && !value.contains("handle-atomic-slot-migration")),
-        failing_over: lines
-            .last(&["master_failover_state"])
-            .map(|state| state != "no-failover"),
+        failing_over: lines.last(&["master_failover_state"]).map(|state| state != "no-failover"),
         replicas,
         named_replicas,
         unresponsive_replicas: silent_replicas,
@@ -204,9 +192,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
 fn capacity(lines: &Lines) -> Capacity {
     let mut found = Capacity {
         clients_max: lines.number("maxclients"),
-        evicts_only_volatile: lines
-            .last(&["maxmemory_policy"])
-            .is_some_and(|policy| policy.starts_with("volatile")),
+        evicts_only_volatile: lines.last(&["maxmemory_policy"]).is_some_and(|policy| policy.starts_with("volatile")),
         ..Capacity::default()
     };
     for (key, value) in &lines.0 {
@@ -248,14 +234,10 @@ fn replication(lines: &Lines) -> ReplicationCounts {
         syncing_replicas += u32::from(kept < REPLICA_LINES_MAX && has_fields && !line.contains("online"));
         kept += usize::from(replica(line).is_some());
     }
-    let errors = lines
-        .last(&["errorstat_READONLY"])
-        .and_then(|value| value.strip_prefix("count="));
+    let errors = lines.last(&["errorstat_READONLY"]).and_then(|value| value.strip_prefix("count="));
     ReplicationCounts {
         full_syncs: lines.number("sync_full"),
-        read_only_errors: errors
-            .and_then(|rest| rest.split(',').next()?.parse().ok())
-            .unwrap_or(0),
+        read_only_errors: errors.and_then(|rest| rest.split(',').next()?.parse().ok()).unwrap_or(0),
         syncing_replicas,
     }
 }
@@ -277,9 +259,7 @@ fn loaded(lines: &Lines, keys: u64) -> LoadedKeys {
     let changes = shown("rdb_changes_since_last_save");
     match shown("rdb_last_load_keys_loaded") {
         Some(keys) => LoadedKeys::Snapshot(keys.saturating_add(lines.number("rdb_last_load_keys_expired"))),
-        None => changes.map_or(LoadedKeys::Unknown, |changes| {
-            LoadedKeys::AtLeast(keys.saturating_sub(changes))
-        }),
+        None => changes.map_or(LoadedKeys::Unknown, |changes| LoadedKeys::AtLeast(keys.saturating_sub(changes))),
     }
 }
 
@@ -318,9 +298,5 @@ fn replica(line: &str) -> Option<Kept> {
         return Some(Kept::At(ReplicaLine { address, offset }));
     }
     let port = port.parse().ok().filter(|port| *port != 0)?;
-    Some(Kept::Named(NamedReplica {
-        host: HostName::new(host).ok()?,
-        port,
-        offset,
-    }))
+    Some(Kept::Named(NamedReplica { host: HostName::new(host).ok()?, port, offset }))
 }

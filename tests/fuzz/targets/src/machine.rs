@@ -48,18 +48,10 @@ pub(super) fn any_log(bytes: &[u8]) {
         let before = state.clone();
         let mut twin = disk.state();
         let applied = apply(&mut state, &entry);
-        assert_eq!(
-            apply(&mut twin, &entry),
-            applied,
-            "a node that was restarted answers otherwise: {entry:?}"
-        );
+        assert_eq!(apply(&mut twin, &entry), applied, "a node that was restarted answers otherwise: {entry:?}");
         holds(&before, &state, &applied, &entry);
         disk.write(state.records(&applied.touched));
-        assert_eq!(
-            disk.state(),
-            state,
-            "the records that were written are not the state after {entry:?}"
-        );
+        assert_eq!(disk.state(), state, "the records that were written are not the state after {entry:?}");
         assert_eq!(reread(&entry), entry);
     }
     if !disk.0.is_empty() {
@@ -87,10 +79,7 @@ fn holds(before: &State, state: &State, applied: &ApplyOutput, entry: &Entry) {
     }
     for group in state.groups() {
         let same = before.group(group.id) == Some(group);
-        assert!(
-            same || applied.touched.groups.contains(&group.id),
-            "a change was not told"
-        );
+        assert!(same || applied.touched.groups.contains(&group.id), "a change was not told");
         assert!(group.id.0 <= state.header().next_group);
     }
     for event in catch_up_events(before, state) {

@@ -17,13 +17,7 @@ const REQUESTS: [RequestLimits; 2] = [
     RequestLimits::CLIENT,
 ];
 const ANSWERS: [ReplyLimits; 2] = [
-    ReplyLimits {
-        depth_max: 4,
-        elements_max: 100,
-        line_bytes_max: 64,
-        bulk_bytes_max: 1_000,
-        reply_bytes_max: 2_000,
-    },
+    ReplyLimits { depth_max: 4, elements_max: 100, line_bytes_max: 64, bulk_bytes_max: 1_000, reply_bytes_max: 2_000 },
     ReplyLimits::INSTANCE,
 ];
 

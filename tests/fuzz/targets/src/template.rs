@@ -11,23 +11,14 @@ pub(super) fn stays_itself(bytes: &[u8]) {
         return;
     };
     let Ok(text) = std::str::from_utf8(text) else { return };
-    let kind = if choice % 2 == 0 {
-        ProxyKind::Nutcracker
-    } else {
-        ProxyKind::Bdrp
-    };
+    let kind = if choice % 2 == 0 { ProxyKind::Nutcracker } else { ProxyKind::Bdrp };
     let Ok(template) = Template::parse(text, kind) else {
         return;
     };
     assert_eq!(template.render(&BTreeMap::new()).as_deref(), Ok(text));
-    let movable = template
-        .servers()
-        .iter()
-        .enumerate()
-        .filter(|(_, server)| server.fixed_reason().is_none());
-    let placements: BTreeMap<usize, ServerAddresses> = movable
-        .map(|(index, _)| (index, placement(index, choice / 2, kind)))
-        .collect();
+    let movable = template.servers().iter().enumerate().filter(|(_, server)| server.fixed_reason().is_none());
+    let placements: BTreeMap<usize, ServerAddresses> =
+        movable.map(|(index, _)| (index, placement(index, choice / 2, kind))).collect();
     let moved = match template.render(&placements) {
         Ok(moved) => moved,
         // A long weight leaves no room for a longer address.

@@ -144,12 +144,8 @@ fn serve(pool: &Mutex<Pool>, mut client: Client) -> Option<()> {
             continue;
         };
         let address = pool.lock().unwrap().primary_of(key)?;
-        let mut server = servers
-            .remove(&address)
-            .or_else(|| Client::reach(address, SERVER_TIMEOUT).ok())?;
-        client
-            .send_bytes(encode(&server.try_call(&words).ok()?).as_bytes())
-            .ok()?;
+        let mut server = servers.remove(&address).or_else(|| Client::reach(address, SERVER_TIMEOUT).ok())?;
+        client.send_bytes(encode(&server.try_call(&words).ok()?).as_bytes()).ok()?;
         servers.insert(address, server);
     }
 }

@@ -32,17 +32,13 @@ type Places = BTreeMap<String, Option<SocketAddr>>;
 
 fn places(run: &Run) -> Places {
     let groups = run.fleet.groups.iter();
-    groups
-        .map(|group| (group.name.clone(), run.fleet.published(&group.name)))
-        .collect()
+    groups.map(|group| (group.name.clone(), run.fleet.published(&group.name))).collect()
 }
 
 /// Applies the file as an operator does: reads the plan first. What the plan does not have must not change.
 pub(super) fn plan_and_apply(run: &mut Run, options: &[&str]) {
     run.fleet.write_file();
-    let planned = run
-        .fleet
-        .command(&[&["plan", "fleet.toml", "--json"], options].concat());
+    let planned = run.fleet.command(&[&["plan", "fleet.toml", "--json"], options].concat());
     let plan: Json = serde_json::from_str(&planned.output).unwrap_or_default();
     let changes = plan["changes"].as_array().cloned().unwrap_or_default();
     let before = places(run);
@@ -84,17 +80,9 @@ pub(super) fn plan_and_apply(run: &mut Run, options: &[&str]) {
 fn section(run: &mut Run) -> (String, &mut Section) {
     let file = &mut run.fleet.file;
     let place = run.chance.index(1 + file.pools.len() + file.groups.len());
-    let pools = file
-        .pools
-        .iter_mut()
-        .map(|(name, pool)| (format!("pool {name}"), &mut pool.section));
-    let groups = file
-        .groups
-        .iter_mut()
-        .map(|(name, group)| (format!("group {name}"), &mut group.section));
-    let mut all = std::iter::once(("defaults".to_owned(), &mut file.defaults))
-        .chain(pools)
-        .chain(groups);
+    let pools = file.pools.iter_mut().map(|(name, pool)| (format!("pool {name}"), &mut pool.section));
+    let groups = file.groups.iter_mut().map(|(name, group)| (format!("group {name}"), &mut group.section));
+    let mut all = std::iter::once(("defaults".to_owned(), &mut file.defaults)).chain(pools).chain(groups);
     all.nth(place).unwrap()
 }
 
@@ -169,9 +157,7 @@ pub(super) fn new_instances(run: &mut Run, like: usize, access: &Access) -> Vec<
     let fleet = &run.fleet;
     let hosts = places_of(run.chance.index(fleet.hosts.len()), 2).into_iter();
     let hosts = hosts.map(|host| &fleet.hosts[host]);
-    hosts
-        .map(|host| Server::new(host, port, release, access, &fleet.programs, ""))
-        .collect()
+    hosts.map(|host| Server::new(host, port, release, access, &fleet.programs, "")).collect()
 }
 
 /// A group that nobody had before, with a client of its own.

@@ -15,10 +15,7 @@ pub(super) fn of_node(run: &mut Run) {
         run.fleet.nodes[node].wait_ready();
     }
     let offset = *run.chance.pick(&HOURS);
-    run.say(format!(
-        "the clock of node {} jumps by {offset} s",
-        run.fleet.nodes[node].id
-    ));
+    run.say(format!("the clock of node {} jumps by {offset} s", run.fleet.nodes[node].id));
     set_node(run, node, offset);
     let lasts_ms = run.chance.within(LASTS_MS.0, LASTS_MS.1);
     run.pass(lasts_ms);
@@ -55,9 +52,7 @@ pub(super) fn of_instance(run: &mut Run) {
     set(run, address, "+0");
     // Redis counts the delay before a copy by its wall clock: a replica that has asked before the clock went back would wait for hours.
     if let Some(server) = run.fleet.server(address)
-        && server
-            .call(&["INFO", "replication"])
-            .is_some_and(|info| info.text().contains("wait_bgsave"))
+        && server.call(&["INFO", "replication"]).is_some_and(|info| info.text().contains("wait_bgsave"))
     {
         server.call(&["CLIENT", "KILL", "TYPE", "replica"]);
     }

@@ -32,10 +32,7 @@ fn draw(run: &mut Run) -> Option<(usize, usize, SocketAddr)> {
     }
     let replica = (primary + 1 + run.chance.index(size - 1)) % size;
     let address = run.fleet.groups[group].members[replica].address;
-    run.say(format!(
-        "it is {address}, a replica of {}",
-        run.fleet.groups[group].name
-    ));
+    run.say(format!("it is {address}, a replica of {}", run.fleet.groups[group].name));
     Some((group, primary, address))
 }
 
@@ -52,11 +49,7 @@ pub(super) fn too_small(run: &mut Run) {
         return;
     }
     let names = ["maxmemory", "maxmemory-policy"];
-    let Some(before) = names
-        .map(|name| server.setting(name))
-        .into_iter()
-        .collect::<Option<Vec<String>>>()
-    else {
+    let Some(before) = names.map(|name| server.setting(name)).into_iter().collect::<Option<Vec<String>>>() else {
         return;
     };
     server.call(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
@@ -97,9 +90,7 @@ fn replicas_beside(run: &mut Run, (group, primary): (usize, usize), except: Sock
     };
     let addresses = Vec::from_iter(run.fleet.groups[group].members.iter().map(|member| member.address));
     let home = region(addresses[primary]);
-    let beside = addresses
-        .into_iter()
-        .filter(|address| *address != except && region(*address) == home);
+    let beside = addresses.into_iter().filter(|address| *address != except && region(*address) == home);
     let in_sync = beside.filter_map(|address| {
         fact(run, address, "replication", "master_link_status").filter(|status| status == "up")?;
         Some((address, fact(run, address, "server", "run_id")?))
@@ -119,11 +110,7 @@ pub(super) fn second_primary(run: &mut Run) {
     };
     let published = run.fleet.groups[group].members[primary].address;
     // A server that is split has only keys that proxies sent there.
-    let writes = if has_writer(&run.fleet.groups[group]) {
-        BY_HAND
-    } else {
-        0
-    };
+    let writes = if has_writer(&run.fleet.groups[group]) { BY_HAND } else { 0 };
     let Some(server) = run.fleet.server(replica) else {
         return;
     };
@@ -138,10 +125,7 @@ pub(super) fn second_primary(run: &mut Run) {
         (server.fact("replication", "role")? == "slave").then(|| server.fact("server", "run_id"))?
     });
     // Another step may have stopped its host.
-    let role = run
-        .fleet
-        .server(replica)
-        .and_then(|server| server.fact("replication", "role"));
+    let role = run.fleet.server(replica).and_then(|server| server.fact("replication", "role"));
     let is_primary = role.is_some_and(|role| role == "master");
     if is_replica.is_some() {
         // One that was restarted meanwhile is a replica by its own file: no node could count before.
@@ -151,10 +135,7 @@ pub(super) fn second_primary(run: &mut Run) {
     } else if is_primary && run.fleet.published(&run.fleet.groups[group].name) == Some(published) {
         // A node that is cut off from the replica cannot know.
         let glances = Vec::from_iter(run.fleet.nodes.iter().filter_map(|node| look(node.address())));
-        if !glances
-            .iter()
-            .any(|glance| glance.problems().contains(&replica.to_string()))
-        {
+        if !glances.iter().any(|glance| glance.problems().contains(&replica.to_string())) {
             run.violate(format!("{replica} is a second primary, and the status does not say so"));
         }
         if let Some(server) = run.fleet.server(replica) {
@@ -192,9 +173,7 @@ pub(super) fn stranger(run: &mut Run) {
     let keys = stranger.call(&["DBSIZE"]);
     let role = stranger.fact("replication", "role").unwrap_or_default();
     if keys != Some(Value::Integer(THEIRS)) {
-        run.violate(format!(
-            "of {THEIRS} keys of a server of others at {address}, some are {MISSING}: {keys:?}"
-        ));
+        run.violate(format!("of {THEIRS} keys of a server of others at {address}, some are {MISSING}: {keys:?}"));
     } else if role != "master" {
         run.violate(format!("a server of others at {address} was made a {role}"));
     }

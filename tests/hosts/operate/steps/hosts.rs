@@ -18,10 +18,7 @@ pub(super) fn upgrade(run: &mut Run) {
 /// An agent is upgraded: its proxy restarts with it.
 pub(super) fn restart_agent(run: &mut Run) {
     let proxy = run.chance.index(run.fleet.proxies.len());
-    run.say(format!(
-        "the agent of {} is restarted",
-        run.fleet.proxies[proxy].host.name
-    ));
+    run.say(format!("the agent of {} is restarted", run.fleet.proxies[proxy].host.name));
     run.fleet.proxies[proxy].agent.stop();
     run.fleet.proxies[proxy].start_agent();
     run.meanwhile();
@@ -30,16 +27,7 @@ pub(super) fn restart_agent(run: &mut Run) {
 fn reboot(run: &mut Run, upgrades: bool) {
     let host = run.chance.pick(&run.fleet.hosts).clone();
     let ip = host.ip.to_string();
-    let line = [
-        "drain",
-        &ip,
-        "--for",
-        "1h",
-        "--reason",
-        "reboot",
-        "--yes",
-        "--full-copies",
-    ];
+    let line = ["drain", &ip, "--for", "1h", "--reason", "reboot", "--yes", "--full-copies"];
     let drained = run.command(&line);
     if drained.code != 0 && run.is_alone() {
         return run.violate(format!("{} cannot be drained: {}", host.name, drained.said()));
@@ -47,10 +35,7 @@ fn reboot(run: &mut Run, upgrades: bool) {
     if drained.code == 0 {
         run.say(format!("{} is drained", host.name));
         let servers = run.fleet.on_host(host.ip);
-        let addresses: Vec<SocketAddr> = servers
-            .iter()
-            .map(|(group, member)| run.take_away(*group, *member))
-            .collect();
+        let addresses: Vec<SocketAddr> = servers.iter().map(|(group, member)| run.take_away(*group, *member)).collect();
         for address in &addresses {
             if let Some(server) = run.fleet.server(*address) {
                 server.stop();
@@ -60,11 +45,8 @@ fn reboot(run: &mut Run, upgrades: bool) {
         run.meanwhile();
         run.fleet.launch_others(host.ip);
         for address in &addresses {
-            let has_tls = run
-                .fleet
-                .groups
-                .iter()
-                .any(|group| group.access.tls.is_some() && group.place_of(*address).is_some());
+            let has_tls =
+                run.fleet.groups.iter().any(|group| group.access.tls.is_some() && group.place_of(*address).is_some());
             if let Some(server) = run.fleet.server(*address)
                 && let Some(release) = server.release.next().filter(|_| upgrades && !has_tls)
                 && !server.process.is_running()

@@ -14,16 +14,7 @@ use crate::regions::Region;
 pub(super) fn change_decider(run: &mut Run) {
     let region = run.chance.pick(&[Region::East, Region::West]).name();
     run.say(format!("the {region} decides in {NAME}"));
-    run.insist(&[
-        "region",
-        "switch",
-        region,
-        "--pool",
-        NAME,
-        "--yes",
-        "--reason",
-        "rehearsal",
-    ]);
+    run.insist(&["region", "switch", region, "--pool", NAME, "--yes", "--reason", "rehearsal"]);
 }
 
 pub(super) fn compare(run: &mut Run) {
@@ -51,21 +42,15 @@ pub(super) fn fill_caches(run: &mut Run) {
     let (true, Some(east), Some(west)) = (run.is_alone(), reach(0), reach(1)) else {
         return run.say("it is left out beside other steps".to_owned());
     };
-    let (mut clients, policy) = (
-        [east, west],
-        *run.chance.pick(&["allkeys-lru", "allkeys-lfu", "volatile-lru"]),
-    );
+    let (mut clients, policy) = ([east, west], *run.chance.pick(&["allkeys-lru", "allkeys-lfu", "volatile-lru"]));
     run.say(format!("{} of {NAME} is a full cache with {policy}", SERVERS[server].0));
     let hot = POOLS.map(|pool| Vec::from_iter((0..HOT).map(|number| format!("hot:{pool}:{number}"))));
     let call = |client: &mut Client, name, keys: &[String]| {
-        client.call(&Vec::from_iter(
-            [name].into_iter().chain(keys.iter().map(String::as_str)),
-        ))
+        client.call(&Vec::from_iter([name].into_iter().chain(keys.iter().map(String::as_str))))
     };
     for (client, hot) in clients.iter_mut().zip(&hot) {
         client.call(&["CONFIG", "SET", "maxmemory", "20mb", "maxmemory-policy", policy]);
-        hot.iter()
-            .for_each(|key| _ = client.call(&["SET", key, "1", "EX", "3600"]));
+        hot.iter().for_each(|key| _ = client.call(&["SET", key, "1", "EX", "3600"]));
     }
     // The limit includes a replication backlog of up to 10 MB. This writes 28 MB.
     let value = "x".repeat(2_000);
@@ -81,9 +66,7 @@ pub(super) fn fill_caches(run: &mut Run) {
     for (client, hot) in clients.iter_mut().zip(&hot) {
         let (left, stats) = (call(client, "EXISTS", hot), client.call(&["INFO", "stats"]));
         if !matches!(left, Value::Integer(left) if left >= HOT * 9 / 10) || stats.text().contains("evicted_keys:0") {
-            run.violate(format!(
-                "{left} of {HOT} entries that are read are left, or nothing was evicted"
-            ));
+            run.violate(format!("{left} of {HOT} entries that are read are left, or nothing was evicted"));
         }
         client.call(&["CONFIG", "SET", "maxmemory", "0", "maxmemory-policy", "noeviction"]);
     }
@@ -159,10 +142,7 @@ pub(super) fn power_cut(run: &mut Run) {
     if stranded.is_empty() && run.is_alone() {
         run.violate(format!("the keeper in the {} stores no writes", region.name()));
     }
-    run.say(format!(
-        "it loses power, with {} new keys on its keeper's disk",
-        stranded.len()
-    ));
+    run.say(format!("it loses power, with {} new keys on its keeper's disk", stranded.len()));
     run.books.may_lose_increments |= stranded.is_empty();
     run.books.stranded.extend(stranded);
 
@@ -176,9 +156,7 @@ pub(super) fn power_cut(run: &mut Run) {
     }
     run.fleet.keepers[pool].process.kill();
     let servers = run.fleet.joined.servers.iter_mut();
-    servers
-        .filter(|server| is_there(server.ip()))
-        .for_each(|server| server.process.kill());
+    servers.filter(|server| is_there(server.ip())).for_each(|server| server.process.kill());
     last(run.chance.within(0, 3_000));
     nodes.into_iter().for_each(|node| run.fleet.start_node(node));
     run.fleet.keepers[pool].start();

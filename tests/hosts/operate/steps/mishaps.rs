@@ -97,11 +97,7 @@ fn some_member(run: &mut Run, is_primary: bool) -> Vec<(usize, usize)> {
     };
     let size = run.fleet.groups[group].members.len();
     let member = if is_primary { primary } else { (primary + 1) % size };
-    run.say(format!(
-        "it is {} of {}",
-        run.fleet.groups[group].members[member].name(),
-        run.fleet.groups[group].name
-    ));
+    run.say(format!("it is {} of {}", run.fleet.groups[group].members[member].name(), run.fleet.groups[group].name));
     vec![(group, member)]
 }
 

@@ -29,10 +29,7 @@ pub(super) fn restart_nodes(run: &mut Run) {
         run.meanwhile();
         run.fleet.start_node(node);
         if !ready(run, node) && run.is_alone() {
-            run.violate(format!(
-                "node {} is not ready after its restart",
-                run.fleet.nodes[node].id
-            ));
+            run.violate(format!("node {} is not ready after its restart", run.fleet.nodes[node].id));
         }
     }
 }
@@ -46,9 +43,7 @@ pub(super) fn kill_node(run: &mut Run) {
         return;
     };
     let (id, name) = (run.fleet.nodes[node].id, run.fleet.groups[group].name.clone());
-    run.say(format!(
-        "node {id} and the primary of {name} are killed, and away for {away_ms} ms"
-    ));
+    run.say(format!("node {id} and the primary of {name} are killed, and away for {away_ms} ms"));
     forgive_redis_6(run, (group, primary));
     let address = run.take_away(group, primary);
     run.fleet.nodes[node].process.kill();
@@ -132,10 +127,7 @@ pub(super) fn transfer_leader(run: &mut Run) {
     for node in 0..run.fleet.nodes.len() {
         let id = run.fleet.nodes[node].id.to_string();
         run.say(format!("leadership is transferred to node {id}"));
-        let (via, words) = (
-            run.chance.index(run.fleet.nodes.len()),
-            ["CFG", "LEADER", "TRANSFER", &id],
-        );
+        let (via, words) = (run.chance.index(run.fleet.nodes.len()), ["CFG", "LEADER", "TRANSFER", &id]);
         if run.is_alone() {
             change_nodes(run, via, &words);
         } else {
@@ -151,9 +143,7 @@ pub(super) fn abandon_transfer(run: &mut Run) {
     let via = (leader(run) + 1) % run.fleet.nodes.len();
     let group = run.chance.pick(&run.fleet.groups).name.clone();
     let (id, delay_ms) = (run.fleet.nodes[via].id, run.chance.within(0, 50));
-    run.say(format!(
-        "{group} switches over, and node {id} is killed {delay_ms} ms after it has forwarded a transfer"
-    ));
+    run.say(format!("{group} switches over, and node {id} is killed {delay_ms} ms after it has forwarded a transfer"));
     operator::ask(&run.fleet.nodes[via], &["SENTINEL", "FAILOVER", &group, "COORDINATED"]);
     let Some(mut client) = operator::log_in(&run.fleet.nodes[via]) else {
         // Another step has taken the node away.
@@ -176,10 +166,7 @@ fn join(run: &mut Run, node: usize, helper: usize) {
     change_nodes(run, helper, &["CFG", "NODE", "ADD", &id.to_string(), &address]);
     if run.fleet.nodes[node].process.has_ended() {
         let log = std::fs::read_to_string(run.fleet.nodes[node].log()).unwrap_or_default();
-        run.violate(format!(
-            "node {id} has ended: {}",
-            log.lines().last().unwrap_or_default()
-        ));
+        run.violate(format!("node {id} has ended: {}", log.lines().last().unwrap_or_default()));
     }
     run.say(format!("node {id} has joined at {address}"));
 }
@@ -225,14 +212,7 @@ pub(super) fn restore(run: &mut Run) {
     let id = run.fleet.nodes.iter().map(|node| node.id).max().unwrap_or(0) + 1;
     run.fleet.nodes[0].renew(id, None);
     let data = run.fleet.nodes[0].disk.data().display().to_string();
-    let line = [
-        "restore",
-        &file.display().to_string(),
-        "--data-dir",
-        &data,
-        "--node-id",
-        &id.to_string(),
-    ];
+    let line = ["restore", &file.display().to_string(), "--data-dir", &data, "--node-id", &id.to_string()];
     let done = operator::run(&line);
     if done.code != 0 {
         return run.violate(format!("the backup cannot be restored: {}", done.said()));

@@ -46,9 +46,7 @@ pub(super) fn wait_runs_out(run: &mut Run) {
         && run.is_alone()
     {
         let (name, waited_ms) = (&outage.name, write.at - outage.began_at);
-        run.violate(format!(
-            "{name} gave up its newest data after {waited_ms} ms, not {ACCEPT_LOSS_MS}"
-        ));
+        run.violate(format!("{name} gave up its newest data after {waited_ms} ms, not {ACCEPT_LOSS_MS}"));
     }
     outage.end(run, first);
 }
@@ -59,10 +57,7 @@ pub(super) fn forced_failover(run: &mut Run) {
         return;
     };
     last(NOTICED_MS);
-    let (name, to) = (
-        &outage.name,
-        run.fleet.groups[outage.group].access.written(outage.survivor),
-    );
+    let (name, to) = (&outage.name, run.fleet.groups[outage.group].access.written(outage.survivor));
     let done = run.command(&["failover", name, "--allow-old-data", "--to", &to, "--yes"]);
     if run.is_alone() && (done.code != 0 || !done.said().contains("may be lost")) {
         run.violate(format!("{to} is not promoted with a warning: {}", done.said()));
@@ -97,10 +92,7 @@ fn candidates(run: &Run, wait: Wait) -> Vec<(usize, usize)> {
             Wait::Default => stays_at_home || !catches_up(*member),
         });
         // The older release of a half upgraded group could not copy a newer one.
-        let is_uniform = group
-            .members
-            .iter()
-            .all(|member| member.release == group.members[primary].release);
+        let is_uniform = group.members.iter().all(|member| member.release == group.members[primary].release);
         found.extend(replicas.filter(|_| is_uniform).map(|member| (place, member)));
     }
     found
@@ -126,39 +118,27 @@ impl Outage {
         servers.iter_mut().for_each(|server| server.process.kill());
         run.fleet.start(&[survivor]);
         // `cfgserver run` first gives the primary time to come back.
-        within(Duration::from_millis(FAILOVER_MS), || {
-            run.fleet.server(survivor)?.replies().then_some(())
-        });
+        within(Duration::from_millis(FAILOVER_MS), || run.fleet.server(survivor)?.replies().then_some(()));
         run.say(format!(
             "all instances of {name} are killed, and {survivor} comes back with a snapshot from {WRITES_MS} ms before"
         ));
-        Some(Self {
-            group,
-            name,
-            members,
-            survivor,
-            saved_at,
-            began_at,
-        })
+        Some(Self { group, name, members, survivor, saved_at, began_at })
     }
 
     /// Waits for the first write that the survivor acknowledges.
     fn first_write(&self, run: &Run, limit_ms: u64) -> Option<Write> {
         let book = run.clients.books[self.group].as_ref()?;
         let is_served = |write: &&Write| write.to == self.survivor && write.outcome.is_done();
-        within(Duration::from_millis(limit_ms), || {
-            book.read().since(self.began_at).iter().find(is_served).copied()
-        })
+        within(Duration::from_millis(limit_ms), || book.read().since(self.began_at).iter().find(is_served).copied())
     }
 
     /// Starts the other instances. Only the writes between the snapshot and the outage may be lost.
     fn end(self, run: &mut Run, first: Option<Write>) {
         let Self { name, survivor, .. } = &self;
         match first {
-            Some(write) => run.say(format!(
-                "{survivor} takes writes {} ms after the outage began",
-                write.at - self.began_at
-            )),
+            Some(write) => {
+                run.say(format!("{survivor} takes writes {} ms after the outage began", write.at - self.began_at))
+            }
             None if run.is_alone() => {
                 let explained = run.fleet.command(&["status", name]).said();
                 run.violate(format!("clients of {name} cannot write to {survivor}: {explained}"));

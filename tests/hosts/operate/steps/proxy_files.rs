@@ -29,10 +29,7 @@ fn with_address(run: &mut Run, line: &str) -> Option<String> {
 /// The file gets plain addresses, such as those of former primaries, and mostly the proxy is restarted with it.
 pub(super) fn put_back(run: &mut Run) {
     let (place, restarts) = (run.chance.index(run.fleet.proxies.len()), run.chance.permille(750));
-    let (name, path) = (
-        run.fleet.proxies[place].host.name.clone(),
-        run.fleet.proxies[place].file(),
-    );
+    let (name, path) = (run.fleet.proxies[place].host.name.clone(), run.fleet.proxies[place].file());
     let own = fs::read_to_string(&path).unwrap();
     let line = |line: &str| with_address(run, line).unwrap_or_else(|| line.to_owned()) + "\n";
     let foreign: String = own.lines().map(line).collect();

@@ -34,12 +34,8 @@ fn expect_reason(run: &mut Run, group: usize, primary: SocketAddr, request: &[&s
     let first = run.chance.index(nodes.len());
     nodes.rotate_left(first);
     // One that is cut off says that it does not know.
-    let status = || {
-        nodes
-            .iter()
-            .filter_map(|node| look(*node))
-            .min_by_key(|glance| glance.status["health"] == "unknown")
-    };
+    let status =
+        || nodes.iter().filter_map(|node| look(*node)).min_by_key(|glance| glance.status["health"] == "unknown");
     let named = within(REPORTED, || {
         // Clients try again and again.
         call(request);
@@ -51,9 +47,7 @@ fn expect_reason(run: &mut Run, group: usize, primary: SocketAddr, request: &[&s
         None if run.fleet.published(&name) != Some(primary) => {}
         None => {
             let shown = status().map(|glance| glance.problems()).unwrap_or_default();
-            run.violate(format!(
-                "{name} refuses writes ({code}), and the status does not say so: {shown}"
-            ));
+            run.violate(format!("{name} refuses writes ({code}), and the status does not say so: {shown}"));
         }
     }
 }
@@ -84,10 +78,7 @@ pub(super) fn full_memory(run: &mut Run) {
     let used = used.and_then(|used| used.parse::<u64>().ok()).unwrap_or(1 << 20);
     // What connections use comes and goes.
     let limit = used + (1 << 20);
-    run.say(format!(
-        "{} may use {limit} bytes, and gets more",
-        run.fleet.groups[group].name
-    ));
+    run.say(format!("{} may use {limit} bytes, and gets more", run.fleet.groups[group].name));
     let policy = ("maxmemory-policy", "\"noeviction\"".to_owned());
     set(run, group, &[("maxmemory", limit.to_string()), policy]);
     let block = "x".repeat(16 << 10);
@@ -112,10 +103,7 @@ pub(super) fn no_replicas(run: &mut Run) {
     let Some((group, primary)) = draw(run, takes_minimum) else {
         return;
     };
-    run.say(format!(
-        "{} needs a replica for writes, and has none",
-        run.fleet.groups[group].name
-    ));
+    run.say(format!("{} needs a replica for writes, and has none", run.fleet.groups[group].name));
     set(run, group, &minimum(1));
     let members = 0..run.fleet.groups[group].members.len();
     let all: Vec<SocketAddr> = members.map(|member| run.take_away(group, member)).collect();
@@ -134,10 +122,7 @@ pub(super) fn no_replicas(run: &mut Run) {
 pub(super) fn min_replicas(run: &mut Run) {
     let groups = Vec::from_iter((0..run.fleet.groups.len()).filter(|group| takes_minimum(run, *group)));
     let group = *run.chance.pick(&groups);
-    run.say(format!(
-        "writes to {} need a replica for some seconds",
-        run.fleet.groups[group].name
-    ));
+    run.say(format!("writes to {} need a replica for some seconds", run.fleet.groups[group].name));
     set(run, group, &minimum(1));
     let lasts_ms = run.chance.within(2_000, 6_000);
     run.pass(lasts_ms);

@@ -14,24 +14,12 @@ const GIVEN_UP_MS: u64 = DOWN_AFTER_MS + 3_500;
 const REGIONS: [Region; 2] = [Region::East, Region::West];
 
 fn other(region: Region) -> Region {
-    if region == Region::East {
-        Region::West
-    } else {
-        Region::East
-    }
+    if region == Region::East { Region::West } else { Region::East }
 }
 
 /// Moves the primaries that can move. Some may have to stay: their copies there run an older release.
 fn switch_to(run: &mut Run, region: Region) {
-    let line = [
-        "region",
-        "switch",
-        region.name(),
-        "--partly",
-        "--yes",
-        "--reason",
-        "rehearsal",
-    ];
+    let line = ["region", "switch", region.name(), "--partly", "--yes", "--reason", "rehearsal"];
     let done = run.command(&line);
     let is_left = done.code == 2;
     if done.code != 0 && !is_left && run.is_alone() {
@@ -106,15 +94,7 @@ pub(super) fn take_over(run: &mut Run) {
     run.books.region_lost_at.get_or_insert_with(ms);
     run.cut(&side);
     run.pass(GIVEN_UP_MS);
-    let line = [
-        "region",
-        "takeover",
-        to.name(),
-        "--lost",
-        lost.name(),
-        "--reason",
-        "fire",
-    ];
+    let line = ["region", "takeover", to.name(), "--lost", lost.name(), "--reason", "fire"];
     let done = run.command(&line);
     run.say(format!("takeover by the {}: {}", to.name(), done.said()));
     if done.code != 0 && run.is_alone() {

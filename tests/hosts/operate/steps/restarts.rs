@@ -28,10 +28,7 @@ fn victim(run: &mut Run, needs_snapshot: bool) -> Option<(usize, usize)> {
     let group = *run.chance.pick(&groups);
     let primary = run.fleet.primary(group);
     if primary.is_none() && run.is_alone() {
-        run.violate(format!(
-            "{} has no primary that is one of its instances",
-            run.fleet.groups[group].name
-        ));
+        run.violate(format!("{} has no primary that is one of its instances", run.fleet.groups[group].name));
     }
     Some((group, primary?))
 }
@@ -97,9 +94,7 @@ pub(super) fn old_snapshot(run: &mut Run) {
     run.fleet.groups[group].members[member].process.kill();
     forgive_return(run, (group, member));
     run.fleet.start(&[address]);
-    run.say(format!(
-        "the primary of {who} is killed, and comes back with a snapshot from {WRITES_MS} ms before"
-    ));
+    run.say(format!("the primary of {who} is killed, and comes back with a snapshot from {WRITES_MS} ms before"));
     forgive_late_nodes(run, (group, member), saved_at);
     run.meanwhile();
 }
@@ -125,10 +120,7 @@ pub(super) fn kill_primary(run: &mut Run) {
         return;
     };
     let away_ms = run.chance.within(0, 8_000);
-    run.say(format!(
-        "the primary of {} is killed, and away for {away_ms} ms",
-        name(run, (group, member))
-    ));
+    run.say(format!("the primary of {} is killed, and away for {away_ms} ms", name(run, (group, member))));
     forgive_redis_6(run, (group, member));
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].process.kill();
@@ -141,10 +133,7 @@ pub(super) fn hang_primary(run: &mut Run) {
         return;
     };
     let hangs_ms = run.chance.within(500, 8_000);
-    run.say(format!(
-        "the primary of {} hangs for {hangs_ms} ms",
-        name(run, (group, member))
-    ));
+    run.say(format!("the primary of {} hangs for {hangs_ms} ms", name(run, (group, member))));
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].process.freeze();
     run.pass(hangs_ms);
@@ -164,10 +153,7 @@ pub(super) fn failed_save(run: &mut Run) {
         return;
     };
     let lasts_ms = run.chance.within(1_000, 12_000);
-    run.say(format!(
-        "the primary of {} cannot save for {lasts_ms} ms",
-        name(run, (group, member))
-    ));
+    run.say(format!("the primary of {} cannot save for {lasts_ms} ms", name(run, (group, member))));
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].block_snapshots(true);
     run.pass(lasts_ms);

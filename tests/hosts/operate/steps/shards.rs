@@ -110,17 +110,10 @@ pub(super) fn reshard(run: &mut Run) {
     let (at, cluster) = any_cluster(run);
     let full = run.fleet.shards[at].primaries().get(run.chance.index(3)).copied();
     unbalance(run, at, full.unwrap_or(0));
-    let options: &[&str] = run
-        .chance
-        .pick::<&[&str]>(&[&[], &["--key-by-key"], &["--rate", "200kb"]]);
+    let options: &[&str] = run.chance.pick::<&[&str]>(&[&[], &["--key-by-key"], &["--rate", "200kb"]]);
     let done = run.command(&[&["redis-cluster", "reshard", cluster, "--yes"], options].concat());
     if run.is_alone()
-        && (done.code != 0
-            || run
-                .fleet
-                .command(&["redis-cluster", "reshard", cluster, "--check"])
-                .code
-                != 0)
+        && (done.code != 0 || run.fleet.command(&["redis-cluster", "reshard", cluster, "--check"]).code != 0)
     {
         run.violate(format!("{cluster} is not even after a resharding: {}", done.said()));
     }
@@ -191,18 +184,14 @@ pub(super) fn exchange_spares(run: &mut Run) {
     one.renew(own, (&taken.0, taken.1), &run.fleet.programs);
     other.renew(others, (&given.0, given.1), &run.fleet.programs);
     run.fleet.shards.iter().for_each(Shards::announce);
-    run.say(format!(
-        "the spares on {} and {} change their owners",
-        given.0.name, taken.0.name
-    ));
+    run.say(format!("the spares on {} and {} change their owners", given.0.name, taken.0.name));
     run.fleet.write_shards();
     plan_and_apply(run, &[]);
     for at in 0..2 {
         if let Some(replica) = any_replica(run, at) {
             let address = run.fleet.shards[at].servers[replica].address.to_string();
             // It is refused if the only spares stand on the host of the primary.
-            run.fleet
-                .command(&["redis-cluster", "replace", &address, "--yes", "--no-wait"]);
+            run.fleet.command(&["redis-cluster", "replace", &address, "--yes", "--no-wait"]);
         }
     }
 }
@@ -228,19 +217,14 @@ pub(super) fn mix_releases(run: &mut Run) {
         // Sooner, Redis would elect it by the votes of the last election.
         last(4 * TIMEOUT_MS);
         run.fleet.shards[at].servers[leader].call(&["CLUSTER", "FAILOVER"]);
-        within(DONE, || {
-            run.fleet.shards[at].primaries().contains(&leader).then_some(())
-        });
+        within(DONE, || run.fleet.shards[at].primaries().contains(&leader).then_some(()));
         // It may be refused. The keys show whether it should have been.
         unbalance(run, at, leader);
         run.fleet.command(&["redis-cluster", "reshard", cluster, "--yes"]);
     }
     let shards = &mut run.fleet.shards[at];
     shards.servers[replica].process.kill();
-    let (host, port) = (
-        shards.servers[replica].host.clone(),
-        shards.servers[replica].address.port(),
-    );
+    let (host, port) = (shards.servers[replica].host.clone(), shards.servers[replica].address.port());
     shards.renew(replica, (&host, port), &run.fleet.programs);
     last(TIMEOUT_MS);
     if !settles(run, at, DONE) {
@@ -262,10 +246,7 @@ pub(super) fn fill_cache(run: &mut Run) {
     };
     let on_primaries = |run: &Run, words: &[&str]| {
         let shards = &run.fleet.shards[at];
-        shards
-            .primaries()
-            .into_iter()
-            .for_each(|primary| _ = shards.servers[primary].call(words));
+        shards.primaries().into_iter().for_each(|primary| _ = shards.servers[primary].call(words));
     };
     run.say(format!("{cluster} becomes a full cache"));
     limit(run, "24mb");
@@ -287,10 +268,7 @@ pub(super) fn lose_shard(run: &mut Run) {
     let (at, cluster) = any_cluster(run);
     let Some(replica) = any_replica(run, at) else { return };
     let shards = &mut run.fleet.shards[at];
-    let (source, address) = (
-        shards.servers[replica].source(),
-        shards.servers[replica].address.to_string(),
-    );
+    let (source, address) = (shards.servers[replica].source(), shards.servers[replica].address.to_string());
     let Some(primary) = shards.servers.iter_mut().find(|server| Some(server.address) == source) else {
         return;
     };
@@ -298,15 +276,11 @@ pub(super) fn lose_shard(run: &mut Run) {
     let host = primary.ip();
     shards.servers[replica].process.kill();
     shards.servers[replica].start(&run.fleet.programs);
-    run.say(format!(
-        "a shard of {cluster} has only {address} left, which was restarted"
-    ));
+    run.say(format!("a shard of {cluster} has only {address} left, which was restarted"));
     let mut said = String::new();
     let promoted = within(if run.is_alone() { DONE } else { DONE / 6 }, || {
         last(1_000);
-        let done = run
-            .fleet
-            .command(&["redis-cluster", "promote", &address, "--force", "--yes"]);
+        let done = run.fleet.command(&["redis-cluster", "promote", &address, "--force", "--yes"]);
         said = done.said();
         (done.code == 0).then_some(())
     });

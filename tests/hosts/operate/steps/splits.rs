@@ -19,14 +19,7 @@ fn write_servers(run: &mut Run) -> Option<(String, Group)> {
     let access = run.fleet.groups[like].access.clone();
     let members = new_instances(run, like, &access);
     let addresses: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
-    let line = [
-        "split",
-        SPLIT_POOL,
-        "--server",
-        &server,
-        "--instances",
-        &addresses.join(","),
-    ];
+    let line = ["split", SPLIT_POOL, "--server", &server, "--instances", &addresses.join(",")];
     let printed = run.fleet.command(&line);
     if printed.code != 0 {
         // Each split of a modula pool doubles its servers, and the length of their names.
@@ -48,19 +41,10 @@ fn write_servers(run: &mut Run) -> Option<(String, Group)> {
         };
         run.fleet.file.pools.get_mut(SPLIT_POOL)?.servers.push((name, group));
     }
-    let group = Group {
-        name: new?,
-        access,
-        members,
-        options: String::new(),
-    };
+    let group = Group { name: new?, access, members, options: String::new() };
     run.fleet.file.add(&group);
     // The new half keeps the protection, and the manual says to copy that to the file.
-    let protection = run.fleet.file.groups[&old]
-        .section
-        .settings
-        .get(CONFIRMING_REPLICAS)
-        .cloned();
+    let protection = run.fleet.file.groups[&old].section.settings.get(CONFIRMING_REPLICAS).cloned();
     let settings = &mut run.fleet.file.groups.get_mut(&group.name)?.section.settings;
     settings.extend(protection.map(|value| (CONFIRMING_REPLICAS.to_owned(), value)));
     run.say(format!("{old} parts with half of its keys: {}", group.name));
@@ -89,11 +73,7 @@ pub(super) fn cancel(run: &mut Run) {
     let lasts_ms = run.chance.within(0, 4_000);
     run.pass(lasts_ms);
     let cancelled = run.command(&["changes", "cancel", &old]);
-    run.say(format!(
-        "begun with {}, cancelled with {}",
-        begun.code,
-        cancelled.said()
-    ));
+    run.say(format!("begun with {}, cancelled with {}", begun.code, cancelled.said()));
     // When the halves have parted for long, nothing is left to cancel. Some nodes may be behind.
     let is_gone = || run.fleet.published(&group.name).is_none().then_some(());
     let is_cancelled = cancelled.code == 0 && within(APPLIED, is_gone).is_some();

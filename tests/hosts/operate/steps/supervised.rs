@@ -160,9 +160,7 @@ pub(super) fn new_password(run: &mut Run) {
             let client = Client::reach(access.plain(address), READY);
             let reply = client.and_then(|mut client| client.try_call(&["AUTH", &old]));
             if reply.is_ok_and(|reply| reply.is_ok()) {
-                run.violate(format!(
-                    "{address} accepts the old password of {name} after its restart"
-                ));
+                run.violate(format!("{address} accepts the old password of {name} after its restart"));
             }
         }
     } else {
@@ -187,9 +185,7 @@ pub(super) fn isolate_primary(run: &mut Run) {
     let Some(primary) = run.fleet.primary(group) else {
         return;
     };
-    let Group {
-        name, members, access, ..
-    } = &run.fleet.groups[group];
+    let Group { name, members, access, .. } = &run.fleet.groups[group];
     let (name, address) = (name.clone(), members[primary].address);
     // The group's client may use the forwarder of another instance.
     let idle = Forwarded::connect(address, access, members[primary].host.site().patience);
@@ -225,8 +221,6 @@ fn expect_withdrawal(run: &mut Run, mut idle: Forwarded, address: SocketAddr, si
     });
     match reason {
         Some(reason) => run.say(format!("after {} ms {reason}", ms() - since)),
-        None => run.violate(format!(
-            "{address} is cut off, and still forwards or is ready after {MOVED:?}"
-        )),
+        None => run.violate(format!("{address} is cut off, and still forwards or is ready after {MOVED:?}")),
     }
 }

@@ -19,29 +19,20 @@ fn roll(pods: &mut Pods, options: &[&str], for_redis: &[&str]) {
         pods.wait_ready();
     }
     assert_eq!(pods.primary(), Some(1 - primary));
-    assert!(
-        !pods.log(primary).contains("without a switchover"),
-        "{}",
-        pods.log(primary)
-    );
+    assert!(!pods.log(primary).contains("without a switchover"), "{}", pods.log(primary));
 }
 
 #[test]
 fn changed_password_files_roll_out_twice_and_the_old_password_ends() {
     let Some(mut pods) = Pods::prepare(2) else { return };
-    let (for_redis, for_nodes) = (
-        pods.lab.secret("redis", &pods.password),
-        pods.lab.secret("nodes", NODE_PASSWORD),
-    );
+    let (for_redis, for_nodes) = (pods.lab.secret("redis", &pods.password), pods.lab.secret("nodes", NODE_PASSWORD));
     let options = ["--auth-pass-file", &for_redis, "--node-password-file", &for_nodes];
     pods = pods.started(&options, &[]);
     for password in ["second", "third"] {
         let old = std::mem::replace(&mut pods.password, password.to_owned());
         pods.lab.secret("redis", password);
         pods.lab.secret("nodes", password);
-        wait_until("the nodes take it", FAILOVER, || {
-            pods.node.call(&["AUTH", password]).is_ok()
-        });
+        wait_until("the nodes take it", FAILOVER, || pods.node.call(&["AUTH", password]).is_ok());
         (0..2).for_each(|pod| assert!(pods.direct(pod).call(&["AUTH", &old]).is_ok()));
         roll(&mut pods, &options, &[]);
         (0..2).for_each(|pod| assert!(pods.direct(pod).call(&["AUTH", &old]).is_error()));
@@ -104,19 +95,11 @@ fn status_warns_of_an_expiring_certificate_and_a_renewed_one_reaches_redis() {
     );
     pods.start_with(0, &["--tls-ca-cert-file", &ca], &Vec::from_iter(tls.split(' ')));
     pods.wait_ready();
-    let warns = || {
-        pods.node
-            .call(&["CFG", "STATUS"])
-            .text()
-            .contains("instance-certificate")
-    };
+    let warns = || pods.node.call(&["CFG", "STATUS"]).text().contains("instance-certificate");
     wait_until("status warns", FAILOVER, warns);
     let has_new = || {
         let mut client = Command::new("redis-cli");
-        client
-            .args(["-h", &ip, "-p", &port, "--tls", "--cacert"])
-            .arg(new.ca())
-            .arg("PING");
+        client.args(["-h", &ip, "-p", &port, "--tls", "--cacert"]).arg(new.ca()).arg("PING");
         String::from_utf8_lossy(&client.output().unwrap().stdout).contains("NOAUTH")
     };
     assert!(!has_new());
@@ -130,16 +113,7 @@ fn status_warns_of_an_expiring_certificate_and_a_renewed_one_reaches_redis() {
 #[test]
 fn a_full_cache_gets_less_memory_in_a_rolling_restart() {
     let Some(pods) = Pods::prepare(2) else { return };
-    let cache = |size| {
-        [
-            "--maxmemory",
-            size,
-            "--maxmemory-policy",
-            "allkeys-lru",
-            "--appendonly",
-            "no",
-        ]
-    };
+    let cache = |size| ["--maxmemory", size, "--maxmemory-policy", "allkeys-lru", "--appendonly", "no"];
     let mut pods = pods.started(&[], &cache("12mb"));
     let (mut client, value) = (pods.direct(0), "x".repeat(10_000));
     for key in 0..1_200 {

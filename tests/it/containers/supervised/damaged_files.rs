@@ -40,9 +40,7 @@ fn a_replica_moves_damaged_files_aside_and_resyncs() {
     pods.wait_ready();
     assert_eq!(pods.direct(1).call(&["GET", "born"]).text(), "yes");
     assert!(pods.log(1).contains("moved the data files aside"), "{}", pods.log(1));
-    let [aside] = &folders_aside(&pods, 1)[..] else {
-        panic!("{}", pods.log(1))
-    };
+    let [aside] = &folders_aside(&pods, 1)[..] else { panic!("{}", pods.log(1)) };
     assert!(!entries(aside.join("appendonlydir")).is_empty());
 
     // Another accident gets a folder of its own only if the replica has resynced since the first.
@@ -81,9 +79,7 @@ fn damaged_files_stay_while_no_healthy_primary_has_the_data() {
         pods.start(pod);
         assert_eq!(pods.exit_code(pod), Some(1));
         let log = pods.log(pod);
-        let is_explained = log
-            .lines()
-            .any(|line| line.contains("stay in place") && line.contains(reason));
+        let is_explained = log.lines().any(|line| line.contains("stay in place") && line.contains(reason));
         assert!(is_explained && folders_aside(&pods, pod).is_empty(), "{log}");
     }
 }

@@ -55,10 +55,7 @@ fn acl_rules_that_need_no_password_are_an_error() {
     let Some(mut pods) = Pods::prepare(1) else { return };
     for (rules, error) in [
         ("user app on >secret ~* +@all\n", "does not define the user default"),
-        (
-            "user default on nopass ~* +@all\n",
-            "accepts clients without a password, although",
-        ),
+        ("user default on nopass ~* +@all\n", "accepts clients without a password, although"),
     ] {
         pods.lab.expect_error(error);
         fs::write(pods.folder(0).join("users.acl"), rules).unwrap();

@@ -18,9 +18,7 @@ fn move_in(order: [usize; 2]) {
         pods.wait_until_stoppable(pod);
         pods.stop(pod);
         pods.start(pod);
-        wait_until("it is ready", FAILOVER, || {
-            pods.readiness(pod).as_deref() == Some("ready")
-        });
+        wait_until("it is ready", FAILOVER, || pods.readiness(pod).as_deref() == Some("ready"));
     }
     pods.wait_ready();
     (0..2).for_each(|pod| assert_eq!(pods.direct(pod).call(&["GET", "count"]).text(), "2"));

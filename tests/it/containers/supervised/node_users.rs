@@ -49,9 +49,7 @@ fn a_changed_file_adds_its_password_and_changes_nothing_else() {
     files.iter().for_each(|file| fs::write(file, "second").unwrap());
     wait_until("the new password works", SOON, || logs_in(&pods, "default", "second"));
     assert!(logs_in(&pods, "default", NODE_PASSWORD));
-    wait_until("the other file is read", SOON, || {
-        pods.node.call(&["ACL", "GETUSER", RUN_USER]) != before
-    });
+    wait_until("the other file is read", SOON, || pods.node.call(&["ACL", "GETUSER", RUN_USER]) != before);
     assert!(!logs_in(&pods, RUN_USER, "second"), "it stays disabled");
     assert!(pods.node.call(&["ACL", "SETUSER", RUN_USER, "on"]).is_ok());
     assert!(logs_in(&pods, RUN_USER, "second"));
@@ -83,10 +81,7 @@ fn the_job_changes_an_existing_user_only_for_a_new_password_in_the_secret() {
     secrets.secret("node-password", NODE_PASSWORD);
     let run_job = |user: &str, password: &str, chosen: &str| {
         secrets.secret("app-password", password);
-        let script = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/scripts/packaging/chart/files/create-users.sh"
-        );
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/packaging/chart/files/create-users.sh");
         let mut job = Command::new("timeout");
         job.args(["60", "sh", script, "-p", &pods.node.port.to_string()]);
         job.env("AUTH_DIR", secrets.folder());
@@ -96,11 +91,7 @@ fn the_job_changes_an_existing_user_only_for_a_new_password_in_the_secret() {
     run_job("new", "generated", "");
     assert!(logs_in(&pods, "new", "generated"));
 
-    assert!(
-        pods.node
-            .call(&["ACL", "SETUSER", "app", "off", ">own", "+ping"])
-            .is_ok()
-    );
+    assert!(pods.node.call(&["ACL", "SETUSER", "app", "off", ">own", "+ping"]).is_ok());
     let before = pods.node.call(&["ACL", "GETUSER", "app"]);
     for _ in 0..2 {
         run_job("app", "generated", "");

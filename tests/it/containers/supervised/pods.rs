@@ -74,10 +74,7 @@ impl Pods {
         let options = NodeOptions {
             id: 1,
             port: lab.port(),
-            words: vec![
-                "--initial-password-file".to_owned(),
-                lab.secret("node-password", NODE_PASSWORD),
-            ],
+            words: vec!["--initial-password-file".to_owned(), lab.secret("node-password", NODE_PASSWORD)],
         };
         let mut pods = Self {
             pods: Vec::new(),
@@ -93,8 +90,7 @@ impl Pods {
             pods.add();
         }
         pods.node.add_words(more);
-        pods.node
-            .run_program(&with_own_hosts(&pods.lab, "cfgserver-node", node_program));
+        pods.node.run_program(&with_own_hosts(&pods.lab, "cfgserver-node", node_program));
         pods.node.log_in_as("default", NODE_PASSWORD);
         pods.node.start();
         Some(pods)
@@ -113,10 +109,7 @@ impl Pods {
         let mut client = self.direct(0);
         assert!(client.call(&["SET", "born", "yes"]).is_ok());
         let replicas = count as i64 - 1;
-        assert_eq!(
-            client.call(&["WAIT", &replicas.to_string(), "0"]),
-            Value::Integer(replicas)
-        );
+        assert_eq!(client.call(&["WAIT", &replicas.to_string(), "0"]), Value::Integer(replicas));
         self
     }
 
@@ -135,11 +128,7 @@ impl Pods {
 
     /// Overwrites the hosts file without truncating it, so that no lookup finds it empty.
     pub(crate) fn publish_names(&self) {
-        let lines = self
-            .pods
-            .iter()
-            .enumerate()
-            .map(|(at, pod)| format!("{} {}\n", pod.ip, name(at)));
+        let lines = self.pods.iter().enumerate().map(|(at, pod)| format!("{} {}\n", pod.ip, name(at)));
         let mut options = fs::OpenOptions::new();
         let file = options.write(true).create(true).open(self.lab.folder().join("hosts"));
         let text = format!("{:1000}\n", lines.collect::<String>());
@@ -187,10 +176,7 @@ impl Pods {
         if !self.password.is_empty() {
             command.env("CFGSERVER_RUN_AUTH_PASS", &self.password);
         }
-        command
-            .current_dir(self.folder(pod))
-            .args(["run", "shop"])
-            .args(options);
+        command.current_dir(self.folder(pod)).args(["run", "shop"]).args(options);
         for (option, value) in usual.iter().filter(|(option, _)| !options.contains(option)) {
             command.args([option, value.as_str()]);
         }
@@ -202,10 +188,7 @@ impl Pods {
     pub(crate) fn start_plain(&mut self, pod: usize, primary: Option<usize>) {
         let quoted = self.password.replace('\\', "\\\\").replace('"', "\\\"");
         let role = primary.map(|primary| format!("replicaof {} {}\n", self.pods[primary].ip, self.ports[0]));
-        let config = format!(
-            "requirepass \"{quoted}\"\nmasterauth \"{quoted}\"\n{}",
-            role.unwrap_or_default()
-        );
+        let config = format!("requirepass \"{quoted}\"\nmasterauth \"{quoted}\"\n{}", role.unwrap_or_default());
         fs::write(self.folder(pod).join("redis.conf"), config).unwrap();
         let mut command = Command::new(&self.server);
         command.current_dir(self.folder(pod));
@@ -225,9 +208,7 @@ impl Pods {
     fn launch(&mut self, pod: usize, mut command: Command, for_redis: &[&str]) {
         let (ip, port) = (self.pods[pod].ip.to_string(), self.ports[0].to_string());
         command.args(["./redis.conf", "--bind", &ip, "--port", &port]);
-        command
-            .args(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"])
-            .args(for_redis);
+        command.args(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]).args(for_redis);
         self.lab.watch_log(&self.log_path(pod));
         self.pods[pod].process = Some(Process::start(&mut command, &self.log_path(pod)));
     }
@@ -286,9 +267,7 @@ impl Pods {
     pub(crate) fn probe(&self, pod: usize, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect((self.pods[pod].ip, self.ports[2])).ok()?;
         stream.set_read_timeout(Some(SOON)).ok()?;
-        stream
-            .write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())
-            .ok()?;
+        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
         let mut response = String::new();
         stream.read_to_string(&mut response).ok()?;
         let (head, body) = response.split_once("\r\n\r\n")?;

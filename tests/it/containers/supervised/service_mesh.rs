@@ -13,9 +13,7 @@ fn a_port_that_closes_every_connection_is_no_running_instance() {
     let proxy = TcpListener::bind(pods.address(1)).unwrap();
     thread::spawn(move || proxy.incoming().for_each(drop));
     pods.start(0);
-    wait_until("the group has a primary", FAILOVER, || {
-        pods.readiness(0).as_deref() == Some("ready")
-    });
+    wait_until("the group has a primary", FAILOVER, || pods.readiness(0).as_deref() == Some("ready"));
 }
 
 #[test]

@@ -60,15 +60,11 @@ fn wait_recovered(node: &Node, group: &mut Group) -> u16 {
 /// Returns the words of the command that `status` prints.
 #[track_caller]
 fn wait_advice(node: &Node, cause: &str) -> Vec<String> {
-    wait_for(
-        &format!("status says {cause:?}, and prints a command"),
-        FAILOVER,
-        || {
-            let reason = status(node, &[GROUP])["reason"].as_str()?.to_owned();
-            let (_, command) = reason.split_once(": cfgserver ").filter(|_| reason.contains(cause))?;
-            Some(command.split(' ').map(str::to_owned).collect())
-        },
-    )
+    wait_for(&format!("status says {cause:?}, and prints a command"), FAILOVER, || {
+        let reason = status(node, &[GROUP])["reason"].as_str()?.to_owned();
+        let (_, command) = reason.split_once(": cfgserver ").filter(|_| reason.contains(cause))?;
+        Some(command.split(' ').map(str::to_owned).collect())
+    })
 }
 
 #[track_caller]
@@ -80,12 +76,7 @@ fn follow_advice(node: &Node, advice: &[String]) {
 
 /// Has all replicas confirm the numbers below 20, and kills these members. Their append-only files have only the first 10.
 fn power_cut(lab: &Lab, options: &[&str], members: &[usize]) -> (Group, Node) {
-    let mut group = Group::start_with(
-        lab,
-        GROUP,
-        2,
-        &[&["appendonly yes", "appendfsync no"], options].concat(),
-    );
+    let mut group = Group::start_with(lab, GROUP, 2, &[&["appendonly yes", "appendfsync no"], options].concat());
     let node = protect(lab, &group);
     let mut client = group.members[0].client().unwrap();
     write_confirmed(&mut client, 0..10);
@@ -97,9 +88,7 @@ fn power_cut(lab: &Lab, options: &[&str], members: &[usize]) -> (Group, Node) {
         });
         let files = fs::read_dir(redis.folder().join("appendonlydir")).unwrap();
         let mut paths = files.map(|entry| entry.unwrap().path());
-        let path = paths
-            .find(|path| path.to_string_lossy().ends_with(".incr.aof"))
-            .unwrap();
+        let path = paths.find(|path| path.to_string_lossy().ends_with(".incr.aof")).unwrap();
         let content = fs::read(&path).unwrap();
         (path, content)
     }));
@@ -107,9 +96,7 @@ fn power_cut(lab: &Lab, options: &[&str], members: &[usize]) -> (Group, Node) {
     assert_eq!(client.call(&["WAIT", "2", "15000"]), Value::Integer(2));
     members.iter().rev().for_each(|at| group.members[*at].kill());
     if !options.contains(&"appendfsync always") {
-        synced
-            .iter()
-            .for_each(|(path, content)| fs::write(path, content).unwrap());
+        synced.iter().for_each(|(path, content)| fs::write(path, content).unwrap());
     }
     (group, node)
 }
@@ -254,15 +241,11 @@ fn a_switchover_rewrites_no_file_and_turning_the_setting_off_saves_the_real_role
     let new = switch_over(&node, &mut group);
     assert_eq!(Vec::from_iter(group.members.iter().map(rewrites)), before);
     assert!(group.members.iter().all(starts_fenced));
-    wait_until("the former primary has no minimum", SOON, || {
-        minimum(|words| group.members[0].call(words)) == DEFAULTS
-    });
+    wait_until("the former primary has no minimum", SOON, || minimum(|words| group.members[0].call(words)) == DEFAULTS);
 
     set(&mut node.client(), GROUP, SETTING, 0);
     let roles = [Some(format!("replicaof 127.0.0.1 {new}")), None];
-    wait_until("the files have the real roles", SOON, || {
-        group.members.iter().map(saved_role).eq(roles.clone())
-    });
+    wait_until("the files have the real roles", SOON, || group.members.iter().map(saved_role).eq(roles.clone()));
 }
 
 #[test]
@@ -362,12 +345,7 @@ fn after_a_restore_status_proposes_the_member_with_the_later_writes() {
 #[test]
 fn a_crash_under_run_does_not_wait_for_the_lease_timed() {
     let Some(pods) = Pods::prepare(2) else { return };
-    let options = [
-        "--set",
-        "down-after-milliseconds=3600000",
-        "--set",
-        "confirming-replicas=1",
-    ];
+    let options = ["--set", "down-after-milliseconds=3600000", "--set", "confirming-replicas=1"];
     let pods = pods.started(&options, &[]);
     wait_pods_protected(&pods);
     write_confirmed(&mut pods.direct(0), 0..10);
@@ -415,9 +393,7 @@ fn a_group_of_0_6_0_gets_its_fences_after_the_upgrade_and_fails_over_after_a_rol
         node.start();
         node.wait_ready();
         if is_fenced {
-            wait_until("every member starts fenced", FAILOVER, || {
-                group.members.iter().all(starts_fenced)
-            });
+            wait_until("every member starts fenced", FAILOVER, || group.members.iter().all(starts_fenced));
         }
         wait_protected(&node);
         let old = node.primary_of(GROUP);

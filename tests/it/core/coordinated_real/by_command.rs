@@ -15,10 +15,7 @@ fn an_operator_moves_a_primary_and_is_asked_where_writes_may_be_lost() {
     let (code, text) = run(node, &["failover", "alpha", "--check"]);
     assert!(code == 0 && text.contains("no writes will be lost"), "{code}: {text}");
     let (code, text) = run(node, &["failover", "alpha", "--to", "127.0.0.1:1"]);
-    assert!(
-        code == 1 && text.contains("is not a replica of alpha"),
-        "{code}: {text}"
-    );
+    assert!(code == 1 && text.contains("is not a replica of alpha"), "{code}: {text}");
     let (code, text) = run(node, &["failover", "beta"]);
     assert!(code == 1 && text.contains("there is no group beta"), "{code}: {text}");
     assert_eq!(primary(), first, "nothing was done so far");
@@ -26,21 +23,14 @@ fn an_operator_moves_a_primary_and_is_asked_where_writes_may_be_lost() {
     assert!(code == 0 && text.contains("is the primary of alpha"), "{code}: {text}");
     assert_ne!(primary(), first);
 
-    wait_until("the other one follows", SOON, || {
-        run(node, &["failover", "alpha", "--check"]).0 == 0
-    });
+    wait_until("the other one follows", SOON, || run(node, &["failover", "alpha", "--check"]).0 == 0);
     assert!(node.call(&["SENTINEL", "SET", "alpha", "failover", "off"]).is_ok());
     let second = primary();
     let member = group.members.iter_mut().find(|member| member.port == second);
     member.expect("it is of the group").kill();
-    wait_until("it is seen down", FAILOVER, || {
-        run(node, &["failover", "alpha", "--check"]).1.contains("is down")
-    });
+    wait_until("it is seen down", FAILOVER, || run(node, &["failover", "alpha", "--check"]).1.contains("is down"));
     let (code, text) = run(node, &["failover", "alpha"]);
-    assert!(
-        code == 64 && text.contains("may be lost") && text.contains("--yes"),
-        "{code}: {text}"
-    );
+    assert!(code == 64 && text.contains("may be lost") && text.contains("--yes"), "{code}: {text}");
     assert_eq!(primary(), second);
     let (code, text) = run(node, &["failover", "alpha", "--yes"]);
     assert!(code == 0, "{code}: {text}");

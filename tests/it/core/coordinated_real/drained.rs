@@ -34,10 +34,7 @@ pub(super) fn group(world: &Lab, number: usize) -> Group {
     let replica = start(world, there, Some((here, primary.port)));
     wait_until("the replica is in sync", SOON, || replica.follows(primary.port));
     assert!(primary.call(&["SET", "born", "here"]).is_ok());
-    Group {
-        name: format!("group-{number}"),
-        members: vec![primary, replica],
-    }
+    Group { name: format!("group-{number}"), members: vec![primary, replica] }
 }
 
 pub(super) fn monitor(cluster: &mut Cluster, groups: &[Group]) {
@@ -106,21 +103,12 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
     let drain = ["drain", here, "--for", "1h", "--reason", "kernel update", "--yes"];
     let (code, text) = run(&cluster.nodes[0], &drain);
     assert_eq!(code, 1, "off in a new cluster: {text}");
-    let resume = format!(
-        "cfgserver maintenance --node 127.0.0.1:{} resume",
-        cluster.nodes[0].port
-    );
+    let resume = format!("cfgserver maintenance --node 127.0.0.1:{} resume", cluster.nodes[0].port);
     assert!(text.contains(&resume), "{text}");
-    assert_eq!(
-        run(&cluster.nodes[0], &["changes", "resume"]),
-        (0, "Resumed maintenance.\n".to_owned())
-    );
+    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, "Resumed maintenance.\n".to_owned()));
 
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
-    let writers: Vec<Writer> = groups
-        .iter()
-        .map(|group| Writer::with_connections(&ports, &group.name, 1, 1))
-        .collect();
+    let writers: Vec<Writer> = groups.iter().map(|group| Writer::with_connections(&ports, &group.name, 1, 1)).collect();
     writers.iter().for_each(|writer| writer.wait_more(10));
     let began = now();
     let (code, text) = run(&cluster.nodes[1], &drain);
@@ -156,11 +144,9 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
         group.wait_all_follow(first);
     }
     // After a drain that is forgotten, one host has all primaries.
-    wait_until(
-        "the last failover has ended, and the host is drained",
-        3 * FAILOVER,
-        || run(&cluster.nodes[0], &drain).0 == 0,
-    );
+    wait_until("the last failover has ended, and the host is drained", 3 * FAILOVER, || {
+        run(&cluster.nodes[0], &drain).0 == 0
+    });
     assert_eq!(run(&cluster.nodes[0], &["undrain", here, "--forget"]).0, 0);
     assert_spreads(&cluster.nodes[0], &groups);
     writers.iter().for_each(|writer| writer.wait_more(10));
@@ -182,10 +168,7 @@ fn assert_spreads(node: &Node, groups: &[Group]) {
     let change = format!("{}: {all} primaries -> {}", HOSTS[1], all - half);
     assert!(code == 2 && text.contains(&change), "{code} {text}");
     let (code, text) = run(node, &["balance", "--reason", "after the reboot", "--yes"]);
-    assert!(
-        code == 0 && text.contains(&format!("moved {half} primaries")),
-        "{code} {text}"
-    );
+    assert!(code == 0 && text.contains(&format!("moved {half} primaries")), "{code} {text}");
     let is_back = |(number, group): &(usize, &Group)| node.primary_of(&group.name) == group.members[number % 2].port;
     assert_eq!(groups.iter().enumerate().filter(is_back).count(), half);
     let even = "primaries are evenly balanced\n".to_owned();

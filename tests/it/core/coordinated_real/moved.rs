@@ -47,9 +47,7 @@ fn begin_move(cluster: &Cluster, number: usize, group: &Group, new: &[Redis; 2])
 #[track_caller]
 fn wait_moved(cluster: &Cluster, node: usize) {
     wait_until("everything has moved", MOVED, || {
-        run(&cluster.nodes[node], &["changes"])
-            .1
-            .contains("nothing is left to do")
+        run(&cluster.nodes[node], &["changes"]).1.contains("nothing is left to do")
     });
 }
 
@@ -65,10 +63,7 @@ fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies_timed() {
     group.members[1].call(&["CONFIG", "SET", "rdbcompression", "no"]);
     monitor(&mut cluster, std::slice::from_ref(&group));
     let proxies = proxies(&world, &cluster.nodes[0], std::slice::from_ref(&group));
-    assert_eq!(
-        run(&cluster.nodes[0], &["changes", "resume"]),
-        (0, "Resumed maintenance.\n".to_owned())
-    );
+    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, "Resumed maintenance.\n".to_owned()));
     let new = NEW_HOSTS.map(|host| start(&world, host, None));
 
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
@@ -92,9 +87,7 @@ fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies_timed() {
             written.longest_pause
         );
         for redis in &new {
-            wait_until("it has every write", FAILOVER, || {
-                lost(redis.port, &written.acknowledged) == 0
-            });
+            wait_until("it has every write", FAILOVER, || lost(redis.port, &written.acknowledged) == 0);
         }
         bench_limit("the longest pause", written.longest_pause, PAUSE_MAX);
     }
@@ -109,18 +102,12 @@ fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_kille
     let mut cluster = Cluster::start(&world, 3);
     let group = group(&world, 0);
     monitor(&mut cluster, std::slice::from_ref(&group));
-    assert_eq!(
-        run(&cluster.nodes[0], &["changes", "resume"]),
-        (0, "Resumed maintenance.\n".to_owned())
-    );
+    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, "Resumed maintenance.\n".to_owned()));
     let new = NEW_HOSTS.map(|host| start(&world, host, None));
     assert!(new[0].call(&["SET", "own", "1"]).is_ok());
 
     let refused = replica(&cluster, &group.name, "ADD", (NEW_HOSTS[0], &new[0]), &[]);
-    assert!(
-        refused.text().starts_with("CANNOTJOIN ") && refused.text().contains("it holds 1 key"),
-        "{refused}"
-    );
+    assert!(refused.text().starts_with("CANNOTJOIN ") && refused.text().contains("it holds 1 key"), "{refused}");
     assert_eq!(new[0].call(&["GET", "own"]).text(), "1", "its data is untouched");
     let last = replica(&cluster, &group.name, "REMOVE", (OLD_HOSTS[1], &group.members[1]), &[]);
     assert!(last.text().contains("no replica left"), "{last}");
@@ -139,18 +126,14 @@ fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_kille
     cluster.nodes[leader].kill();
     let other = (leader + 1) % 3;
     wait_until("the group has moved", 6 * FAILOVER, || {
-        run(&cluster.nodes[other], &["changes"])
-            .1
-            .contains("nothing is left to do")
+        run(&cluster.nodes[other], &["changes"]).1.contains("nothing is left to do")
     });
     let primary = cluster.nodes[other].primary_of(&group.name);
     assert!(new.iter().any(|redis| redis.port == primary), "{primary}");
     writer.wait_more(10);
     let written = writer.end();
     for redis in &new {
-        wait_until("it has every write", FAILOVER, || {
-            lost(redis.port, &written.acknowledged) == 0
-        });
+        wait_until("it has every write", FAILOVER, || lost(redis.port, &written.acknowledged) == 0);
     }
     println!(
         "{} acknowledged writes, none lost, longest time without one {:?}",

@@ -20,10 +20,7 @@ fn a_candidate_killed_after_the_step_down_leaves_the_old_primary_with_its_role_a
         cluster.monitor(&group, DOWN_AFTER_MS);
         let leader = cluster.leader();
         cluster.nodes[leader].stop_at(FailPoint::AfterStepDown.name());
-        let nodes: Vec<u16> = (0..3)
-            .filter(|at| *at != leader)
-            .map(|at| cluster.nodes[at].port)
-            .collect();
+        let nodes: Vec<u16> = (0..3).filter(|at| *at != leader).map(|at| cluster.nodes[at].port).collect();
         let subscriber = Subscriber::everything(nodes[0]);
         let writer = Writer::start(&nodes, &name);
         writer.wait_more(1_000);
@@ -66,20 +63,10 @@ fn a_candidate_killed_after_the_step_down_leaves_the_old_primary_with_its_role_a
 fn held_up_in_its_own_failover(group: &mut Group) {
     let target = group.members[1].port;
     group.members[1].freeze();
-    let words = [
-        "FAILOVER",
-        "TO",
-        "127.0.0.1",
-        &target.to_string(),
-        "FORCE",
-        "TIMEOUT",
-        "100",
-    ];
+    let words = ["FAILOVER", "TO", "127.0.0.1", &target.to_string(), "FORCE", "TIMEOUT", "100"];
     let answer = group.members[0].call(&words);
     assert!(answer.is_ok(), "{answer}");
-    wait_until("it is held up", SOON, || {
-        group.members[0].info("master_failover_state") == "failover-in-progress"
-    });
+    wait_until("it is held up", SOON, || group.members[0].info("master_failover_state") == "failover-in-progress");
     assert_eq!(group.members[0].info("role"), "slave");
 }
 
@@ -90,9 +77,7 @@ fn a_primary_that_is_held_up_in_its_own_failover_gets_its_role_back() {
     let subscriber = cluster.subscribe().remove(0);
     let old = group.members[0].port;
     held_up_in_its_own_failover(&mut group);
-    wait_until("it is a primary again", FAILOVER, || {
-        group.members[0].info("role") == "master"
-    });
+    wait_until("it is a primary again", FAILOVER, || group.members[0].info("role") == "master");
     takes_writes_at_once(old);
     assert_eq!(group.members[0].info("master_failover_state"), "no-failover");
     subscriber.wait("+failover-end", "master alpha", FAILOVER);

@@ -101,10 +101,7 @@ enum Route {
 
 impl Route {
     fn to_primary(nodes: &[u16], group: &str) -> Self {
-        Self::Primary {
-            nodes: nodes.to_vec(),
-            group: group.to_owned(),
-        }
+        Self::Primary { nodes: nodes.to_vec(), group: group.to_owned() }
     }
 
     /// The port to connect to; `turn` chooses the node that is asked.

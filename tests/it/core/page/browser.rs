@@ -29,9 +29,7 @@ impl Browser {
             session: String::new(),
             _driver: Process::start(&mut command, &lab.folder().join("chromedriver.log")),
         };
-        wait_until("the driver of the browser listens", SOON, || {
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        wait_until("the driver of the browser listens", SOON, || TcpStream::connect(("127.0.0.1", port)).is_ok());
         let mut arguments: Vec<String> = [
             "--headless",
             "--disable-gpu",
@@ -137,18 +135,13 @@ impl Browser {
     /// Types a key: a letter, or one of the codes of WebDriver.
     pub(super) fn press(&self, key: &str) {
         let presses = ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
-        self.call(
-            "/actions",
-            &json!({"actions": [{"type": "key", "id": "keys", "actions": presses}]}),
-        );
+        self.call("/actions", &json!({"actions": [{"type": "key", "id": "keys", "actions": presses}]}));
     }
 
     /// Waits until an expression is true.
     #[track_caller]
     pub(super) fn wait_true(&self, expression: &str) {
-        wait_until(expression, SOON, || {
-            self.run(&format!("return Boolean({expression})")) == true
-        });
+        wait_until(expression, SOON, || self.run(&format!("return Boolean({expression})")) == true);
     }
 
     fn call(&self, path: &str, body: &Json) -> Json {

@@ -40,15 +40,7 @@ fn ten_thousand_instances() {
     let http = format!("127.0.0.1:{}", lab.port());
     let fleet = |first: u32| {
         let mut command = cfgserver();
-        command.args([
-            "fleet",
-            "--groups",
-            "2500",
-            "--per-host",
-            "34",
-            "--first-group",
-            &first.to_string(),
-        ]);
+        command.args(["fleet", "--groups", "2500", "--per-host", "34", "--first-group", &first.to_string()]);
         command
     };
     let log = lab.folder().join("fleet.log");
@@ -59,14 +51,10 @@ fn ten_thousand_instances() {
     let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].client());
     for first in [0, 2_500] {
         let (_, lines) = shown(&fleet(first).args(["--list", "1"]).output().unwrap());
-        lines
-            .lines()
-            .for_each(|line| assert!(client.call(&Vec::from_iter(line.split(' '))).is_ok()));
+        lines.lines().for_each(|line| assert!(client.call(&Vec::from_iter(line.split(' '))).is_ok()));
     }
     wait_until("all groups are ok", 2 * FAILOVER, || {
-        node.call(&["CFG", "STATUS", "ROWS", "0"])
-            .text()
-            .contains("\"groups\":{\"ok\":5000")
+        node.call(&["CFG", "STATUS", "ROWS", "0"]).text().contains("\"groups\":{\"ok\":5000")
     });
     let alone = cpu_percent(node);
 
@@ -76,25 +64,15 @@ fn ten_thousand_instances() {
         browser.visit("about:blank");
         browser.visit(&format!("http://{http}/"));
         browser.wait_for("OK: nothing needs attention");
-        println!(
-            "first drawing: {} ms",
-            browser.run("return Math.round(drawings.find(({ isFirst }) => isFirst).ms)")
-        );
+        println!("first drawing: {} ms", browser.run("return Math.round(drawings.find(({ isFirst }) => isFirst).ms)"));
     }
     browser.run(SUMMARY);
     let watched = cpu_percent(node);
     println!("at rest, {}", browser.run(SUMMARY));
-    println!(
-        "the node: {alone:.1} % of a core alone, {watched:.1} % with the page; {} MiB",
-        node.memory_kib() / 1024
-    );
+    println!("the node: {alone:.1} % of a core alone, {watched:.1} % with the page; {} MiB", node.memory_kib() / 1024);
 
     for number in 0..5 {
-        assert!(
-            client
-                .call(&["SENTINEL", "FAILOVER", &format!("fleet-{:05}", number * 400)])
-                .is_ok()
-        );
+        assert!(client.call(&["SENTINEL", "FAILOVER", &format!("fleet-{:05}", number * 400)]).is_ok());
         std::thread::sleep(Duration::from_secs(2));
     }
     println!("a switch every 2 s, {}", browser.run(SUMMARY));

@@ -67,10 +67,7 @@ fn a_silent_primary_is_suspect_until_its_failover_which_the_first_line_names() {
     set("down-after-milliseconds", "1000");
     let after = format!("/^shop failed over \\d+ s ago\\. All clients are served$/.test({FIRST_LINE})");
     browser.wait_true(&after);
-    browser.wait_for_all(&[
-        &format!("from {EAST}:{port} to {WEST}:{}", replica.port),
-        "Start it. Details:",
-    ]);
+    browser.wait_for_all(&[&format!("from {EAST}:{port} to {WEST}:{}", replica.port), "Start it. Details:"]);
     browser.follow("Steps");
     browser.wait_for(": clients are directed to ");
 

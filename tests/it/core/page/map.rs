@@ -23,14 +23,8 @@ fn group(lab: &Lab, mib: usize) -> Vec<Redis> {
 
 fn fleet_file(groups: &[Vec<Redis>]) -> String {
     let server = |(number, group): (usize, &Vec<Redis>)| {
-        let instances = HOSTS
-            .iter()
-            .zip(group)
-            .map(|(host, redis)| format!("\"{host}:{}\"", redis.port));
-        format!(
-            "{{ name = \"s{number}\", instances = [{}] }},",
-            Vec::from_iter(instances).join(", ")
-        )
+        let instances = HOSTS.iter().zip(group).map(|(host, redis)| format!("\"{host}:{}\"", redis.port));
+        format!("{{ name = \"s{number}\", instances = [{}] }},", Vec::from_iter(instances).join(", "))
     };
     format!(
         "[zones]\na = \"127.0.1.0/24\"\nb = \"127.0.2.0/24\"\n[regions]\neast = [\"a\"]\nwest = [\"b\"]\n\
@@ -63,13 +57,7 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     wait_until("both groups have a bridge", FAILOVER, || {
         browser.run("return document.querySelectorAll('.cells .is-bridge').length") == 2
     });
-    browser.wait_for_all(&[
-        "OK: nothing needs attention",
-        "east",
-        "2 primaries",
-        "zone b",
-        "node 1 leader",
-    ]);
+    browser.wait_for_all(&["OK: nothing needs attention", "east", "2 primaries", "zone b", "node 1 leader"]);
 
     browser.mouse(&cell(HOSTS[1], "shop-s0"), &["mouseMoved"]);
     browser.wait_true("document.querySelectorAll('#lines .copies').length === 3");
@@ -91,11 +79,7 @@ fn the_map_shows_who_copies_whom_a_failover_and_a_server_that_is_too_full() {
     browser.wait_for_all(&["All clients are served", "shop-s0 unavailable for "]);
     assert_eq!(browser.run(places), before, "hosts keep their places");
     browser.run("document.querySelector('.lane-0 a').click()");
-    browser.wait_for_all(&[
-        "1 change",
-        "marked down: quorum reached after ",
-        ": clients are directed to ",
-    ]);
+    browser.wait_for_all(&["1 change", "marked down: quorum reached after ", ": clients are directed to "]);
 
     groups[1].iter_mut().for_each(Redis::kill);
     browser.wait_for("shop-s1 is down");
@@ -149,16 +133,8 @@ fn load(browser: &Browser, node: &Node) {
     browser.run("location.hash = '#pool/shop'");
     browser.wait_for_all(&["s1 is at ", " %, the other one at ", "requests/s"]);
     let address = format!("127.0.0.1:{}", node.port);
-    let (_, text) = shown(
-        &cfgserver()
-            .args(["status", "shop", "--node", &address])
-            .output()
-            .unwrap(),
-    );
-    assert!(
-        text.contains("s1 is at ") && text.contains(" requests/s, ") && text.contains("of 40.0 MiB"),
-        "{text}"
-    );
+    let (_, text) = shown(&cfgserver().args(["status", "shop", "--node", &address]).output().unwrap());
+    assert!(text.contains("s1 is at ") && text.contains(" requests/s, ") && text.contains("of 40.0 MiB"), "{text}");
     assert!(text.find("shop-s1") < text.find("shop-s0"), "{text}");
     let metrics = node.call(&["CFG", "METRICS"]);
     for line in [
@@ -178,9 +154,8 @@ pub(super) fn commands_work(browser: &Browser) {
     // A node that is late gets advice that would change this host or the cluster.
     for line in lines.filter(|line| line.starts_with("cfgserver ") && !line.contains(" node replace ")) {
         let script = format!("cfgserver() {{ \"$0\" \"$@\"; }}; {line}");
-        let output = std::process::Command::new("sh")
-            .args(["-c", &script, &cfgserver_test_support::program()])
-            .output();
+        let output =
+            std::process::Command::new("sh").args(["-c", &script, &cfgserver_test_support::program()]).output();
         let (code, text) = shown(&output.unwrap());
         assert!([0, 2].contains(&code), "{line}: {text}");
     }

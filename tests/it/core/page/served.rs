@@ -32,26 +32,14 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     browser.visit(&format!("http://{http}/"));
     let show = |added: Json, headline: &str| {
         browser.run(&format!("window.added = {{ health: 'degraded', ...{added} }}"));
-        browser.wait_true(&format!(
-            "document.getElementById('health').textContent === '{headline}'"
-        ));
+        browser.wait_true(&format!("document.getElementById('health').textContent === '{headline}'"));
     };
-    let (harmless, served, unsure) = (
-        finding("proxy-ahead"),
-        "All clients are served",
-        "Clients may be affected",
-    );
+    let (harmless, served, unsure) = (finding("proxy-ahead"), "All clients are served", "Clients may be affected");
     show(json!({"problems": [finding("proxy-silent")]}), unsure);
     show(json!({"problems": [harmless]}), served);
     show(json!({"problems": [harmless], "proxies": null}), unsure);
-    show(
-        json!({"problems": [harmless, finding("proxy-fails")]}),
-        "brief of proxy-fails",
-    );
-    show(
-        json!({"problems": [harmless], "notes": [finding("proxy-untracked")]}),
-        unsure,
-    );
+    show(json!({"problems": [harmless, finding("proxy-fails")]}), "brief of proxy-fails");
+    show(json!({"problems": [harmless], "notes": [finding("proxy-untracked")]}), unsure);
     browser.wait_for("Run cfgserver agent check on its host");
 
     let mut waiting = finding("maintenance-waiting");
@@ -59,9 +47,7 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     show(json!({"problems": [waiting]}), served);
     let line = browser.run("return document.querySelector('#urgent li').textContent");
     assert!(
-        line.as_str()
-            .unwrap()
-            .contains("it is offTo let them run: cfgserver maintenance resume --node "),
+        line.as_str().unwrap().contains("it is offTo let them run: cfgserver maintenance resume --node "),
         "{line}"
     );
 
@@ -69,10 +55,7 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
         "address": PROXY, "kind": "nutcracker", "state": "runs", "node": 1, "silent-ms": 30, "pools": [],
         "unrouted": [{"server": "s1", "address": "10.1.0.2:6379", "why": "no-replica"}], "reads": ["10.1.0.3:6379"],
     });
-    show(
-        json!({"problems": [finding("proxy-unrouted")], "proxies": [proxy]}),
-        "brief of proxy-unrouted",
-    );
+    show(json!({"problems": [finding("proxy-unrouted")], "proxies": [proxy]}), "brief of proxy-unrouted");
     browser.wait_for_all(&[
         "10.1.9.4:22121 requests fail",
         "s1 (10.1.0.2:6379) has no replica to read from",

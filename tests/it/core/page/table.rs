@@ -30,23 +30,19 @@ fn kinds(status: &Json) -> Vec<&str> {
 /// Polls slowly, because each look starts a process.
 #[track_caller]
 fn wait_for_text(scene: &Scene<'_>, arguments: &[&str], code: i32, words: &[&str]) {
-    wait_until(
-        &format!("{arguments:?} exits with {code} and says {words:?}"),
-        MINUTE,
-        || {
-            let (found, text) = scene.run(arguments);
-            let title = text.lines().next().unwrap_or_default();
-            assert_eq!(title.contains(" OK"), found == 0, "exit code {found}: {text}");
-            assert!(title.len() < 250, "{text}");
-            let first_screen = Vec::from_iter(text.lines().take(24)).join("\n");
-            let is_so = found == code && words.iter().all(|word| first_screen.contains(word));
-            if !is_so {
-                scene.remember(&text);
-                thread::sleep(POLL_INTERVAL);
-            }
-            is_so
-        },
-    );
+    wait_until(&format!("{arguments:?} exits with {code} and says {words:?}"), MINUTE, || {
+        let (found, text) = scene.run(arguments);
+        let title = text.lines().next().unwrap_or_default();
+        assert_eq!(title.contains(" OK"), found == 0, "exit code {found}: {text}");
+        assert!(title.len() < 250, "{text}");
+        let first_screen = Vec::from_iter(text.lines().take(24)).join("\n");
+        let is_so = found == code && words.iter().all(|word| first_screen.contains(word));
+        if !is_so {
+            scene.remember(&text);
+            thread::sleep(POLL_INTERVAL);
+        }
+        is_so
+    });
 }
 
 fn play(browser: &Mutex<Browser>, row: &Incident) {

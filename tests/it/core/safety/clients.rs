@@ -37,11 +37,7 @@ impl Pair {
 
 fn wait_switch(subscribers: &[Subscriber], group: &Group) {
     for one in subscribers {
-        one.wait(
-            "+switch-master",
-            &format!("alpha 127.0.0.1 {} ", group.members[0].port),
-            FAILOVER,
-        );
+        one.wait("+switch-master", &format!("alpha 127.0.0.1 {} ", group.members[0].port), FAILOVER);
     }
 }
 
@@ -52,11 +48,7 @@ fn a_planned_switch_disconnects_the_clients_of_the_old_primary() {
     let mut clients = Pair::of(group.members[0].port);
     // Its replicas stay, and so do those who read from them.
     let mut readers = Pair::of(group.members[2].port);
-    assert!(
-        group.members[1]
-            .call(&["CONFIG", "SET", "replica-priority", "10"])
-            .is_ok()
-    );
+    assert!(group.members[1].call(&["CONFIG", "SET", "replica-priority", "10"]).is_ok());
     cfgserver_test_support::wait_until("the nodes know whom to promote", SOON, || {
         super::replica(&cluster, "alpha", group.members[1].port).field("slave-priority") == Some("10")
     });

@@ -24,11 +24,7 @@ fn an_empty_primary_loses_its_role_before_its_replicas_lose_the_data() {
     group.members[0].kill();
     group.members[0].restart_empty();
     for one in &subscribers {
-        one.wait(
-            "+switch-master",
-            &format!("alpha 127.0.0.1 {old} "),
-            Duration::from_secs(4),
-        );
+        one.wait("+switch-master", &format!("alpha 127.0.0.1 {old} "), Duration::from_secs(4));
     }
     let new = cluster.nodes[0].primary_of("alpha");
     assert_eq!(group.at(new).call(&["GET", "born"]).text(), "alpha");
@@ -57,10 +53,7 @@ fn an_emptied_redis_6_with_save_points_is_replaced_although_a_client_has_written
         assert!(primary.call(&["CONFIG", "SET", setting, value]).is_ok());
     }
     assert!(primary.call(&["CONFIG", "REWRITE"]).is_ok());
-    let mut group = Group {
-        name: "alpha".to_owned(),
-        members: vec![primary, copy],
-    };
+    let mut group = Group { name: "alpha".to_owned(), members: vec![primary, copy] };
     cluster.monitor(&group, 30_000);
 
     cluster.nodes.iter_mut().for_each(|node| node.freeze());
@@ -81,21 +74,12 @@ fn a_replica_that_was_never_in_sync_is_not_promoted_and_every_face_says_why() {
     primary.call(&["SET", "born", "alpha"]);
     let follow = format!("replicaof 127.0.0.1 {}", primary.port);
     let unsynced = Redis::start(&world, &[&follow]);
-    let mut group = Group {
-        name: "alpha".to_owned(),
-        members: vec![primary, unsynced],
-    };
+    let mut group = Group { name: "alpha".to_owned(), members: vec![primary, unsynced] };
     let (old, unsynced) = (group.members[0].port, group.members[1].port);
     let port = old.to_string();
     let node = &cluster.nodes[0];
-    assert!(
-        node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "2"])
-            .is_ok()
-    );
-    assert!(
-        node.call(&["SENTINEL", "SET", "alpha", "down-after-milliseconds", "500"])
-            .is_ok()
-    );
+    assert!(node.call(&["SENTINEL", "MONITOR", "alpha", "127.0.0.1", &port, "2"]).is_ok());
+    assert!(node.call(&["SENTINEL", "SET", "alpha", "down-after-milliseconds", "500"]).is_ok());
     // It waits for its first copy.
     wait_until("the replica is watched", FAILOVER, || {
         super::replica(&cluster, "alpha", unsynced).field("flags") == Some("slave")
@@ -109,19 +93,13 @@ fn a_replica_that_was_never_in_sync_is_not_promoted_and_every_face_says_why() {
         switches(&subscribers) == 0 && group.at(unsynced).info("role") == "slave"
     });
     let told = explained(&cluster, "alpha");
-    for line in [
-        "held back: no replica is good",
-        "next attempt: when a replica can be promoted",
-    ] {
+    for line in ["held back: no replica is good", "next attempt: when a replica can be promoted"] {
         assert!(told.contains(&line.to_owned()), "{told:#?}");
     }
     let why = "cannot be promoted: never in sync with the group";
     assert!(told.iter().any(|line| line.ends_with(why)), "{told:#?}");
     let refused = cluster.nodes[2].call(&["SENTINEL", "FAILOVER", "alpha"]);
-    assert!(
-        refused.text().starts_with("NOGOODSLAVE No suitable replica to promote"),
-        "{refused}"
-    );
+    assert!(refused.text().starts_with("NOGOODSLAVE No suitable replica to promote"), "{refused}");
     // The last copy comes back: nobody was promoted, so nothing is lost.
     group.at(old).restart();
     cluster.wait_primary("alpha", old);
@@ -134,16 +112,10 @@ fn a_failover_is_tried_again_as_soon_as_a_replica_is_good() {
     let Some(world) = Lab::open() else { return };
     let (cluster, mut group, subscribers) = scene(&world, 1, 500);
     let (old, new) = (group.members[0].port, group.members[1].port);
-    assert!(
-        cluster.nodes[0]
-            .call(&["SENTINEL", "SET", "alpha", "failover-timeout", "180000"])
-            .is_ok()
-    );
+    assert!(cluster.nodes[0].call(&["SENTINEL", "SET", "alpha", "failover-timeout", "180000"]).is_ok());
     group.at(new).freeze();
     wait_until("the nodes know that it is down", FAILOVER, || {
-        replica(&cluster, "alpha", new)
-            .field("flags")
-            .is_some_and(|flags| flags.contains("s_down"))
+        replica(&cluster, "alpha", new).field("flags").is_some_and(|flags| flags.contains("s_down"))
     });
     group.at(old).kill();
     for one in &subscribers {
@@ -151,10 +123,6 @@ fn a_failover_is_tried_again_as_soon_as_a_replica_is_good() {
     }
     group.at(new).thaw();
     for one in &subscribers {
-        one.wait(
-            "+switch-master",
-            &format!("alpha 127.0.0.1 {old} 127.0.0.1 {new}"),
-            SOON,
-        );
+        one.wait("+switch-master", &format!("alpha 127.0.0.1 {old} 127.0.0.1 {new}"), SOON);
     }
 }

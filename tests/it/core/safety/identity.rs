@@ -23,10 +23,7 @@ fn an_address_that_another_group_got_is_quarantined_and_its_data_stays() {
     group.at(reused).kill();
     let file = world.folder().join(format!("redis-{reused}/redis.conf"));
     let text = fs::read_to_string(&file).unwrap();
-    let (from, to) = (
-        format!("replicaof 127.0.0.1 {ours}"),
-        format!("replicaof 127.0.0.1 {theirs}"),
-    );
+    let (from, to) = (format!("replicaof 127.0.0.1 {ours}"), format!("replicaof 127.0.0.1 {theirs}"));
     assert!(text.contains(&from), "{text}");
     fs::write(&file, text.replace(&from, &to)).unwrap();
     group.at(reused).restart_empty();
@@ -37,23 +34,15 @@ fn an_address_that_another_group_got_is_quarantined_and_its_data_stays() {
     holds_for("it is left alone", WHILE, || group.at(reused).follows(theirs));
     assert_eq!(group.at(reused).call(&["GET", "born"]).text(), "beta");
     let told = explained(&cluster, "alpha");
-    let line = told
-        .iter()
-        .find(|line| line.starts_with(&format!("replica 127.0.0.1:{reused}: ")));
+    let line = told.iter().find(|line| line.starts_with(&format!("replica 127.0.0.1:{reused}: ")));
     assert!(line.is_some_and(|line| line.contains("quarantined: ")), "{told:#?}");
     // Nor is it ever promoted.
     group.at(ours).kill();
     let new = group.members[1].port;
     for one in &subscribers {
-        one.wait(
-            "+switch-master",
-            &format!("alpha 127.0.0.1 {ours} 127.0.0.1 {new}"),
-            FAILOVER,
-        );
+        one.wait("+switch-master", &format!("alpha 127.0.0.1 {ours} 127.0.0.1 {new}"), FAILOVER);
     }
-    holds_for("it is left alone", Duration::from_secs(3), || {
-        group.at(reused).follows(theirs)
-    });
+    holds_for("it is left alone", Duration::from_secs(3), || group.at(reused).follows(theirs));
 }
 
 /// Restarts a replica with its append-only file, as a master that shows no replication id of the group.
@@ -72,9 +61,7 @@ fn of_two_masters_without_an_id_only_the_one_with_other_files_is_spared() {
     let [primary, member, reused] = [0, 1, 2].map(|index| group.members[index].port);
     wait_until("the append-only file has the keys", FAILOVER, || {
         let is_idle = |name| group.at(member).info(name) == "0";
-        ["aof_rewrite_in_progress", "aof_rewrite_scheduled"]
-            .into_iter()
-            .all(is_idle)
+        ["aof_rewrite_in_progress", "aof_rewrite_scheduled"].into_iter().all(is_idle)
     });
     group.at(member).kill();
     group.at(reused).kill();
@@ -90,17 +77,10 @@ fn of_two_masters_without_an_id_only_the_one_with_other_files_is_spared() {
     });
     restart_as_master(group.at(member));
     assert!(group.at(member).call(&["SET", "health-check", "1"]).is_ok());
-    wait_until("the member follows again", FAILOVER + WHILE, || {
-        group.at(member).follows(primary)
-    });
+    wait_until("the member follows again", FAILOVER + WHILE, || group.at(member).follows(primary));
     let entry = replica(&cluster, "alpha", reused);
-    assert!(
-        entry.field("quarantine").is_some_and(|why| why.contains("REPLICAOF")),
-        "{entry}"
-    );
-    holds_for("it is left alone", Duration::from_secs(3), || {
-        group.at(reused).info("role") == "master"
-    });
+    assert!(entry.field("quarantine").is_some_and(|why| why.contains("REPLICAOF")), "{entry}");
+    holds_for("it is left alone", Duration::from_secs(3), || group.at(reused).info("role") == "master");
     assert_eq!(group.at(reused).call(&["GET", "born"]).text(), "elsewhere");
 }
 
@@ -109,17 +89,13 @@ fn a_primary_that_restarts_from_its_append_only_file_stays_and_status_says_what_
     let Some(world) = Lab::open() else { return };
     let (cluster, mut group, subscribers) = scene(&world, 1, 30_000);
     let [primary, replica] = [0, 1].map(|index| group.members[index].port);
-    holds_for("the nodes watch", Duration::from_secs(3), || {
-        switches(&subscribers) == 0
-    });
+    holds_for("the nodes watch", Duration::from_secs(3), || switches(&subscribers) == 0);
     group.at(primary).kill();
     group.at(primary).restart();
     let node = format!("127.0.0.1:{}", cluster.nodes[0].port);
     wait_until("status says so", FAILOVER, || {
         let output = cfgserver().args(["status", "alpha", "--node", &node]).output().unwrap();
-        shown(&output)
-            .1
-            .contains("Redis does not show whether its files had every write")
+        shown(&output).1.contains("Redis does not show whether its files had every write")
     });
     group.wait_all_follow(primary);
     assert_eq!(switches(&subscribers), 0);

@@ -99,13 +99,7 @@ impl TranscriptNode {
             others: String::new(),
             face: ListenerMode::Default,
             denials: DenialLog::default(),
-            session: Session::new(
-                ListenerMode::Default,
-                7,
-                "127.0.0.1:50000".into(),
-                "127.0.0.1:26379".into(),
-                now,
-            ),
+            session: Session::new(ListenerMode::Default, 7, "127.0.0.1:50000".into(), "127.0.0.1:26379".into(), now),
             queue: VecDeque::new(),
             held: false,
             next_write: None,
@@ -166,14 +160,11 @@ impl TranscriptNode {
     /// What cannot be seen in replies is written between them.
     fn act(&mut self, act: LocalAction) {
         match act {
-            LocalAction::Configure(runtime_settings) => runtime_settings
-                .into_iter()
-                .for_each(|setting| self.runtime_settings.set(setting)),
+            LocalAction::Configure(runtime_settings) => {
+                runtime_settings.into_iter().for_each(|setting| self.runtime_settings.set(setting))
+            }
             LocalAction::Hello(hello) => {
-                let is_new = self
-                    .sightings
-                    .foreigners
-                    .record(hello, &self.state, &self.runtime_settings, self.now);
+                let is_new = self.sightings.foreigners.record(hello, &self.state, &self.runtime_settings, self.now);
                 if is_new {
                     self.output.extend_from_slice(b"(warning)");
                 }
@@ -181,8 +172,7 @@ impl TranscriptNode {
             LocalAction::Disconnect(ids) => self.output.extend_from_slice(format!("(closes {ids:?})").as_bytes()),
             LocalAction::Pause { until, held } => {
                 let ms = until.since(self.now);
-                self.output
-                    .extend_from_slice(format!("(holds {held:?} for {ms})").as_bytes());
+                self.output.extend_from_slice(format!("(holds {held:?} for {ms})").as_bytes());
             }
             LocalAction::Denied(denial) => self.denials.record(*denial, self.now),
             LocalAction::Proxy(report, rest_ms) => self.proxies.known.report_with_cooldown(*report, rest_ms, self.now),
@@ -200,21 +190,9 @@ impl TranscriptNode {
     fn apply_by(&mut self, command: Command, by: RequestedBy) -> CommandOutcome {
         let before = self.state.clone();
         let at = self.wall;
-        let applied = apply(
-            &mut self.state,
-            &Entry {
-                by,
-                ..Entry::new(command, at)
-            },
-        );
-        let around = StateTransition {
-            before: &before,
-            after: &self.state,
-        };
-        let events = applied
-            .events
-            .iter()
-            .map(|event| render_event_with_hosts(event, around));
+        let applied = apply(&mut self.state, &Entry { by, ..Entry::new(command, at) });
+        let around = StateTransition { before: &before, after: &self.state };
+        let events = applied.events.iter().map(|event| render_event_with_hosts(event, around));
         self.queue.extend(events);
         applied.outcome
     }
@@ -242,10 +220,7 @@ impl TranscriptNode {
 
     fn with_view<T>(&mut self, act: impl FnOnce(&mut Session, &View<'_>) -> T) -> T {
         self.sightings.proxies = self.proxies.known.list(self.now);
-        let clients = OneClient {
-            lines: self.session.list_line(self.now) + &self.others,
-            denials: &self.denials,
-        };
+        let clients = OneClient { lines: self.session.list_line(self.now) + &self.others, denials: &self.denials };
         let view = View {
             state: Arc::new(self.state.clone()),
             knowledge: &self.sightings,
@@ -298,9 +273,7 @@ impl TranscriptNode {
                 let primary = primary.to_string();
                 self.learn(name, &primary, member(&primary));
             }
-            ["remove", name] => self.done(Command::Remove {
-                name: GroupName::new(name).unwrap(),
-            }),
+            ["remove", name] => self.done(Command::Remove { name: GroupName::new(name).unwrap() }),
             ["replica", name, address] => self.learn(name, address, member(address)),
             ["name", name, address, host] => self.name_member(name, address, host),
             ["readdress", name, from, to] => self.readdress(name, from, to),
@@ -323,12 +296,7 @@ impl TranscriptNode {
             ["abort", name] => {
                 let (group, on, epoch) = self.planned(name);
                 let fault = FailoverAbortReason::Candidate("it said READONLY".into());
-                self.done(Command::AbortFailover {
-                    group,
-                    on,
-                    epoch,
-                    fault,
-                });
+                self.done(Command::AbortFailover { group, on, epoch, fault });
             }
             ["outage", name, votes] => self.outage(name, votes.parse().unwrap(), BTreeMap::new()),
             ["no-good-replica", name, address, reason @ ..] => {
@@ -380,14 +348,9 @@ impl TranscriptNode {
             }
             ["set-rename", name, command, to] => self.done(Command::Set {
                 name: GroupName::new(name).unwrap(),
-                settings: vec![Setting::RenameCommand {
-                    command: (*command).to_owned(),
-                    to: (*to).to_owned(),
-                }],
+                settings: vec![Setting::RenameCommand { command: (*command).to_owned(), to: (*to).to_owned() }],
             }),
-            ["level", level] => self.done(Command::Raise {
-                level: level.parse().unwrap(),
-            }),
+            ["level", level] => self.done(Command::Raise { level: level.parse().unwrap() }),
             ["allow-scripts"] => self.node.denies_scripts = false,
             ["protect"] => self.node.protected = true,
             ["from", address] => self.connect(address),
@@ -448,13 +411,7 @@ impl TranscriptNode {
 
     fn outage(&mut self, name: &str, votes: u32, replicas: BTreeMap<Address, IneligibleReason>) {
         let (group, on, _) = self.planned(name);
-        self.done(Command::Outage {
-            group,
-            on,
-            votes,
-            silent_ms: None,
-            replicas,
-        });
+        self.done(Command::Outage { group, on, votes, silent_ms: None, replicas });
     }
 }
 
@@ -469,10 +426,7 @@ fn member(address: &str) -> Member {
 }
 
 fn lineage() -> Lineage {
-    Lineage {
-        replid: "aaaa".into(),
-        replid2: None,
-    }
+    Lineage { replid: "aaaa".into(), replid2: None }
 }
 
 fn run_id(address: &str) -> RunId {
@@ -512,9 +466,7 @@ impl TranscriptNode {
             ..PeerStatus::default()
         };
         self.node.peers = (2..=count).map(peer).collect();
-        self.done(Command::Nodes {
-            nodes: (1..=count).map(|id| (id, node(id))).collect(),
-        });
+        self.done(Command::Nodes { nodes: (1..=count).map(|id| (id, node(id))).collect() });
     }
 
     /// The node begins anew with this state, from a backup.
@@ -549,17 +501,8 @@ impl TranscriptNode {
     fn complete(&mut self, name: &str) {
         let (group, on, epoch) = self.planned(name);
         let failover = self.state.group(group).unwrap().failover.clone().unwrap();
-        let proof = SwitchProof {
-            run_id: failover.candidate_run_id,
-            lineage: Some(lineage()),
-            fork: None,
-        };
-        self.done(Command::CompletePromotion {
-            group,
-            on,
-            epoch,
-            proof,
-        });
+        let proof = SwitchProof { run_id: failover.candidate_run_id, lineage: Some(lineage()), fork: None };
+        self.done(Command::CompletePromotion { group, on, epoch, proof });
     }
 
     fn reconf(&mut self, name: &str, address: &str, step: &str) {
@@ -571,22 +514,12 @@ impl TranscriptNode {
             other => panic!("no such step: {other}"),
         };
         let steps = BTreeMap::from([(address.parse().unwrap(), step)]);
-        self.done(Command::Reconfigured {
-            group,
-            on,
-            epoch,
-            steps,
-        });
+        self.done(Command::Reconfigured { group, on, epoch, steps });
     }
 
     fn end(&mut self, name: &str) {
         let (group, on, epoch) = self.planned(name);
-        self.done(Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out: false,
-        });
+        self.done(Command::EndFailover { group, on, epoch, timed_out: false });
     }
 }
 
@@ -753,11 +686,7 @@ impl TranscriptNode {
         let info = InstanceInfo {
             run_id: run_id(&address.to_string()),
             release: ServerRelease::redis("7.0.15"),
-            role: if primary.is_none() {
-                Role::Primary
-            } else {
-                Role::Replica
-            },
+            role: if primary.is_none() { Role::Primary } else { Role::Replica },
             is_active_replica: false,
             cluster_enabled: false,
             lineage: Some(lineage()),
@@ -821,11 +750,7 @@ impl TranscriptNode {
     fn see_error(&mut self, name: &str, address: &str, why: &str, refused: bool) {
         let group = self.state.group_named(name).unwrap().id;
         let sighting = Sighting {
-            verdict: if refused {
-                Verdict::Down { since: self.now }
-            } else {
-                Verdict::Up
-            },
+            verdict: if refused { Verdict::Down { since: self.now } } else { Verdict::Up },
             locked_out: refused,
             error: Some(why.into()),
             ..Sighting::default()
@@ -841,26 +766,12 @@ impl TranscriptNode {
         sighting.link = LinkState::Disconnected;
         sighting.ping_sent_at = Some(sighting.reply_at);
         let instance = if address == group.primary {
-            InstanceRef::Primary {
-                group: group.name.clone(),
-                address,
-            }
+            InstanceRef::Primary { group: group.name.clone(), address }
         } else {
-            InstanceRef::Replica {
-                group: group.name.clone(),
-                address,
-                primary: group.primary,
-            }
+            InstanceRef::Replica { group: group.name.clone(), address, primary: group.primary }
         };
-        let event = Event {
-            revision: None,
-            group: Some(group.id),
-            kind: EventKind::Down(instance),
-        };
-        let around = StateTransition {
-            before: &self.state,
-            after: &self.state,
-        };
+        let event = Event { revision: None, group: Some(group.id), kind: EventKind::Down(instance) };
+        let around = StateTransition { before: &self.state, after: &self.state };
         self.queue.push_back(render_event_with_hosts(&event, around));
         self.deliver();
     }
@@ -896,18 +807,13 @@ impl TranscriptNode {
             Write::FailoverWith { old_data: true, to, .. } => {
                 Err(WriteError::Refused(format!("asked for {to:?}, also with old data")))
             }
-            Write::FailoverWith {
-                coordinated,
-                to: Some(to),
-                ..
-            } => Err(WriteError::Refused(format!(
-                "asked for {to}, coordinated: {coordinated}"
-            ))),
+            Write::FailoverWith { coordinated, to: Some(to), .. } => {
+                Err(WriteError::Refused(format!("asked for {to}, coordinated: {coordinated}")))
+            }
             Write::Failover { .. } | Write::FailoverWith { .. } => Err(WriteError::NoGoodReplica(Vec::new())),
-            Write::Reset { .. } => Ok(WriteReply::Outcome {
-                outcome: CommandOutcome::Count(0),
-                revision: self.state.revision(),
-            }),
+            Write::Reset { .. } => {
+                Ok(WriteReply::Outcome { outcome: CommandOutcome::Count(0), revision: self.state.revision() })
+            }
             Write::Monitor(wanted) => self.monitor_named(wanted),
             Write::Admin(_) => Ok(WriteReply::Accepted),
             Write::Start { .. } => WriteReply::document(&cfgserver_model::StartRole::Detached),
@@ -935,10 +841,7 @@ impl TranscriptNode {
         let (plan, _) = check_drain(&self.state, request, &NothingSeen, &BTreeMap::new(), times, now);
         match request.check {
             true => Ok(WriteReply::Told(vec![serde_json::to_string(&plan).unwrap()])),
-            false => Err(WriteError::RefusedWithCode(format!(
-                "CANNOTDRAIN {}",
-                plan.refusal_line()
-            ))),
+            false => Err(WriteError::RefusedWithCode(format!("CANNOTDRAIN {}", plan.refusal_line()))),
         }
     }
 }

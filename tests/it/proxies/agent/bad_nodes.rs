@@ -19,9 +19,7 @@ fn a_reply_with_an_older_version_is_ignored_also_after_a_restart_of_the_agent() 
     agent.kill();
     agent.configure(&[behind.port], HOOK);
     agent.start();
-    wait_until("the older version is ignored", SOON, || {
-        agent.logged(&["ignored", "outdated version", "alpha"]) == 1
-    });
+    wait_until("the older version is ignored", SOON, || agent.logged(&["ignored", "outdated version", "alpha"]) == 1);
     let status = agent.wait_primary("alpha", 12);
     assert_eq!(status["groups"]["alpha"]["version"], 20);
     assert!(!agent.status().1, "an agent whose node lags behind is not up to date");
@@ -45,9 +43,7 @@ fn another_address_under_the_known_version_is_ignored() {
         agent.logged(&["a different address for the same version"]) == 1
     });
     let fault = "the node reports a different address for group alpha with the same version";
-    wait_until("the status has the contradiction", SOON, || {
-        agent.status().0["faults"] == serde_json::json!([fault])
-    });
+    wait_until("the status has the contradiction", SOON, || agent.status().0["faults"] == serde_json::json!([fault]));
     agent.wait_primary("alpha", 12);
     node.change(|script| _ = script.groups.insert("alpha".to_owned(), (11, 21)));
     agent.wait_primary("alpha", 11);
@@ -68,11 +64,8 @@ fn an_agent_without_any_group_to_follow_is_not_up_to_date() {
         let (status, good) = agent.status();
         let server = &status["delivering"]["outlet"]["unfollowed"][0]["server"];
         let faults = status["faults"].as_array().cloned().unwrap_or_default();
-        let no_group = |fault: &serde_json::Value| {
-            fault
-                .as_str()
-                .is_some_and(|text| text.starts_with("no group is tracked"))
-        };
+        let no_group =
+            |fault: &serde_json::Value| fault.as_str().is_some_and(|text| text.starts_with("no group is tracked"));
         !good && server == "p/127.0.0.1:2" && faults.len() == 1 && no_group(&faults[0])
     });
 }
@@ -91,9 +84,7 @@ fn another_cluster_is_refused_until_it_is_configured() {
     wait_until("the cluster is refused", SOON, || {
         agent.logged(&["the node belongs to cluster two, but this agent tracks one"]) == 1
     });
-    holds_for("no group is looked up there", Duration::from_millis(500), || {
-        other.lookups() == 0
-    });
+    holds_for("no group is looked up there", Duration::from_millis(500), || other.lookups() == 0);
     let (status, good) = agent.status();
     assert!(!good);
     assert_eq!(status["groups"]["alpha"]["primary"], "127.0.0.1:11");
@@ -144,9 +135,7 @@ fn the_agent_follows_another_node_after_a_malformed_reply() {
     agent.start();
     agent.wait_primary("alpha", 14);
     let lookups = broken.lookups();
-    holds_for("the broken node is avoided", Duration::from_millis(1_500), || {
-        broken.lookups() <= lookups + 1
-    });
+    holds_for("the broken node is avoided", Duration::from_millis(1_500), || broken.lookups() <= lookups + 1);
 }
 
 #[test]
@@ -188,9 +177,7 @@ fn a_node_without_a_leader_is_followed_only_without_a_better_one() {
     cut_off.change(|script| script.contact_ms = 5);
     other.hang_up();
     agent.wait_primary("alpha", 12);
-    wait_until("the agent follows a node again", SOON, || {
-        agent.status().0["following"]["node"].is_string()
-    });
+    wait_until("the agent follows a node again", SOON, || agent.status().0["following"]["node"].is_string());
 }
 
 #[test]
@@ -219,8 +206,5 @@ fn a_server_of_another_pool_with_the_name_of_the_group_keeps_its_address() {
     let status = String::from_utf8(agent.run(&["status"]).stdout).unwrap();
     assert!(status.contains(unfollowed), "{status}");
     let after = checked(&agent);
-    assert!(
-        after.contains(unfollowed) && after.contains("users/alpha tracks group alpha\n"),
-        "{after}"
-    );
+    assert!(after.contains(unfollowed) && after.contains("users/alpha tracks group alpha\n"), "{after}");
 }

@@ -36,9 +36,7 @@ fn the_clients_of_the_fleet_file_reach_bdrp_without_a_restart() {
         let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         lines == wanted
     };
-    wait_until("the clients are listed", SOON, || {
-        lists(&["10.1.0.0 rw", "10.1.0.1 rw", "10.9.0.7 r"])
-    });
+    wait_until("the clients are listed", SOON, || lists(&["10.1.0.0 rw", "10.1.0.1 rw", "10.9.0.7 r"]));
     // On a slow machine the proxy starts before its pool is compared, and is restarted for it.
     wait_until("the proxy runs the pool of the cluster", SOON, || {
         agent.status().0["delivering"]["outlet"]["pools"]["shop"]["runs"].is_u64()

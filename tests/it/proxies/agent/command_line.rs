@@ -21,10 +21,7 @@ fn check_prints_the_configuration_and_the_followed_groups_without_writing_files(
     let checked = agent.run(&["check"]);
     let shown = text(&checked.stdout);
     assert_eq!(checked.status.code(), Some(0), "{shown}");
-    assert!(
-        shown.contains("nodes = [\"127.0.0.1:11\"]\n") && shown.contains("debounce-ms = 30\n"),
-        "{shown}"
-    );
+    assert!(shown.contains("nodes = [\"127.0.0.1:11\"]\n") && shown.contains("debounce-ms = 30\n"), "{shown}");
     assert!(shown.contains("n.yml line 5: p/alpha tracks group alpha\n"), "{shown}");
     assert!(shown.contains("n.yml line 6: p/second tracks group beta\n"), "{shown}");
     assert!(!agent.file("cfgserver-agent").exists());
@@ -39,10 +36,7 @@ fn an_unusable_configuration_is_one_line_and_exit_code_1() {
         let refused = agent.run(verb);
         let error = text(&refused.stderr);
         assert_eq!(refused.status.code(), Some(1), "{error}");
-        assert!(
-            error.contains("cannot read the template") && error.contains("n.yml"),
-            "{error}"
-        );
+        assert!(error.contains("cannot read the template") && error.contains("n.yml"), "{error}");
     }
     std::fs::write(agent.file("n.yml"), "p:\n  listen: [\n").unwrap();
     let error = text(&agent.run(&["check"]).stderr);
@@ -50,19 +44,11 @@ fn an_unusable_configuration_is_one_line_and_exit_code_1() {
     agent.configure(&[11], "[proxy]\nkind = 3\n");
     let refused = agent.run(&["status"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(
-        text(&refused.stderr).contains("agent.toml line 4: "),
-        "{}",
-        text(&refused.stderr)
-    );
+    assert!(text(&refused.stderr).contains("agent.toml line 4: "), "{}", text(&refused.stderr));
     agent.configure(&[11], "[hook]\ncommand = [\"true\"]\ngroups = [\"alpha\"]\n");
     let never = agent.run(&["status"]);
     assert_eq!(never.status.code(), Some(1));
-    assert!(
-        text(&never.stderr).contains("no agent has run yet"),
-        "{}",
-        text(&never.stderr)
-    );
+    assert!(text(&never.stderr).contains("no agent has run yet"), "{}", text(&never.stderr));
     agent.start();
     agent.terminate();
 }
@@ -70,16 +56,9 @@ fn an_unusable_configuration_is_one_line_and_exit_code_1() {
 #[test]
 fn check_finds_missing_programs() {
     let world = Lab::bare();
-    let absent = PROXY.replace(
-        "[\"true\"]",
-        "[\"/no/such/program\"]\ncheck = [\"no-such-check\", \"{file}\"]",
-    );
+    let absent = PROXY.replace("[\"true\"]", "[\"/no/such/program\"]\ncheck = [\"no-such-check\", \"{file}\"]");
     let agent = Agent::new(&world, &[11], &absent);
-    std::fs::write(
-        agent.file("n.yml"),
-        "p:\n  listen: 127.0.0.1:1\n  servers:\n   - 127.0.0.1:1:1 alpha\n",
-    )
-    .unwrap();
+    std::fs::write(agent.file("n.yml"), "p:\n  listen: 127.0.0.1:1\n  servers:\n   - 127.0.0.1:1:1 alpha\n").unwrap();
     let checked = agent.run(&["check"]);
     let error = text(&checked.stderr);
     assert_eq!(checked.status.code(), Some(1), "{error}");
@@ -101,8 +80,5 @@ fn a_wrong_command_line_is_exit_code_64() {
     }
     let help = cfgserver().args(["agent", "--help"]).output().unwrap();
     let shown = text(&help.stdout);
-    assert!(
-        help.status.success() && shown.contains("[proxy]") && shown.contains("debounce-max-ms = 200"),
-        "{shown}"
-    );
+    assert!(help.status.success() && shown.contains("[proxy]") && shown.contains("debounce-max-ms = 200"), "{shown}");
 }

@@ -44,10 +44,7 @@ impl FakeNode {
             cluster: cluster.to_owned(),
             contact_ms: 5,
             ready: true,
-            groups: groups
-                .iter()
-                .map(|(name, port, version)| ((*name).to_owned(), (*port, *version)))
-                .collect(),
+            groups: groups.iter().map(|(name, port, version)| ((*name).to_owned(), (*port, *version))).collect(),
             pools: BTreeMap::new(),
             permission: "wait",
             reports: Vec::new(),
@@ -55,11 +52,7 @@ impl FakeNode {
             silent: false,
             lookups: 0,
         };
-        let fake = Self {
-            port,
-            script: Arc::new(Mutex::new(script)),
-            open: Arc::default(),
-        };
+        let fake = Self { port, script: Arc::new(Mutex::new(script)), open: Arc::default() };
         let (script, open) = (fake.script.clone(), fake.open.clone());
         // The thread ends with the test process.
         std::thread::spawn(move || {
@@ -153,10 +146,7 @@ fn answer(script: &mut Script, words: &[&str]) -> Vec<u8> {
         },
         ["CFG", "PROXY", "REPORT", report @ ..] => {
             // Without the ids of rings, and the processor.
-            let words = report
-                .iter()
-                .enumerate()
-                .filter(|(_, word)| !word.ends_with("SIGNED-CHARS"));
+            let words = report.iter().enumerate().filter(|(_, word)| !word.ends_with("SIGNED-CHARS"));
             let plain = words.map(|(at, word)| match word.split_once(':') {
                 Some((version, _)) if at > 2 => version,
                 _ => word,

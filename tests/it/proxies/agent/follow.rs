@@ -46,9 +46,7 @@ fn an_agent_can_start_before_the_nodes() {
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
     let mut agent = Agent::new(&world, &ports, HOOK);
     agent.start();
-    wait_until("the agent logs that no node replies", SOON, || {
-        agent.logged(&["no usable node"]) == 1
-    });
+    wait_until("the agent logs that no node replies", SOON, || agent.logged(&["no usable node"]) == 1);
     let (status, good) = agent.status();
     assert!(!good && status["following"]["node"].is_null(), "{status}");
     cluster.start_all();
@@ -161,9 +159,7 @@ fn a_removed_group_keeps_its_address_and_is_reported() {
     agent.start();
     agent.wait_up_to_date();
     assert!(node.call(&["SENTINEL", "REMOVE", "beta"]).is_ok());
-    wait_until("the group is missing", SOON, || {
-        agent.status().0["groups"]["beta"]["missing"] == true
-    });
+    wait_until("the group is missing", SOON, || agent.status().0["groups"]["beta"]["missing"] == true);
     let (status, good) = agent.status();
     assert!(!good);
     assert_eq!(status["groups"]["beta"]["primary"], "127.0.0.1:12");
@@ -187,9 +183,7 @@ fn a_second_agent_with_the_same_state_dir_is_refused() {
     assert!(error.contains("another agent is running with state-dir"), "{error}");
     agent.kill();
     agent.start();
-    holds_for("a killed agent leaves no lock", Duration::from_millis(500), || {
-        agent.logged(&["another agent"]) == 0
-    });
+    holds_for("a killed agent leaves no lock", Duration::from_millis(500), || agent.logged(&["another agent"]) == 0);
 }
 
 #[test]
@@ -210,7 +204,5 @@ fn a_damaged_state_is_refused_and_stays_unchanged() {
     assert_eq!(std::fs::read_to_string(agent.state_file()).unwrap(), damaged);
     std::fs::write(agent.state_file(), good).unwrap();
     agent.start();
-    wait_until("the agent runs with the restored file", SOON, || {
-        agent.status().0["following"]["node"].is_string()
-    });
+    wait_until("the agent runs with the restored file", SOON, || agent.status().0["following"]["node"].is_string());
 }

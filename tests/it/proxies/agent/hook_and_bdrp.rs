@@ -30,9 +30,7 @@ fn the_hook_gets_all_addresses_first_and_then_each_change() {
     group.at(old).kill();
     let change = wait_for("the hook runs for the failover", FAILOVER, || {
         let all = documents(&agent);
-        all.iter()
-            .find(|one| one["changes"][0]["from"] == at(old).as_str())
-            .cloned()
+        all.iter().find(|one| one["changes"][0]["from"] == at(old).as_str()).cloned()
     });
     let now = cluster.nodes[0].primary_of("alpha");
     assert_eq!(change["changes"][0]["group"], "alpha");
@@ -42,9 +40,7 @@ fn the_hook_gets_all_addresses_first_and_then_each_change() {
         let all = documents(&agent);
         let last = all.last().unwrap();
         last["changes"].as_array().is_some_and(Vec::is_empty)
-            && last["groups"]["alpha"]["replicas"]
-                .as_array()
-                .is_some_and(|all| all.contains(&Json::from(at(old))))
+            && last["groups"]["alpha"]["replicas"].as_array().is_some_and(|all| all.contains(&Json::from(at(old))))
     });
     agent.wait_up_to_date();
 }
@@ -85,10 +81,7 @@ fn a_bdrp_file_lists_the_healthy_replicas() {
     group.at(ports[1]).kill();
     wait_until("the dead replica is not listed", FAILOVER, || is(ports[0], &ports[2..]));
     let status = agent.wait_up_to_date();
-    assert_ne!(
-        status["delivering"]["outlet"]["child"]["pid"], child,
-        "the proxy was restarted"
-    );
+    assert_ne!(status["delivering"]["outlet"]["child"]["pid"], child, "the proxy was restarted");
     group.at(ports[1]).restart();
     wait_until("the returned replica is listed", FAILOVER, || is(ports[0], &ports[1..]));
     group.at(ports[0]).kill();
@@ -96,9 +89,7 @@ fn a_bdrp_file_lists_the_healthy_replicas() {
         Some(cluster.nodes[0].primary_of("pool-one")).filter(|port| *port != ports[0])
     });
     let other: Vec<u16> = ports[1..].iter().copied().filter(|port| *port != now).collect();
-    wait_until("the new primary and the other replica are listed", FAILOVER, || {
-        is(now, &other)
-    });
+    wait_until("the new primary and the other replica are listed", FAILOVER, || is(now, &other));
     group.at(ports[0]).restart();
     let mut both = other.clone();
     both.push(ports[0]);

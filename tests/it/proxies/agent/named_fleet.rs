@@ -31,9 +31,7 @@ pub(super) struct NamedFleet {
 
 impl NamedFleet {
     pub(super) fn start(lab: &Lab) -> Option<Self> {
-        let unshared = Command::new("unshare")
-            .args(["--mount", "--map-root-user", "true"])
-            .output();
+        let unshared = Command::new("unshare").args(["--mount", "--map-root-user", "true"]).output();
         if !unshared.is_ok_and(|output| output.status.success()) {
             skip("mount namespaces are not allowed");
             return None;
@@ -120,11 +118,7 @@ fn start_group(lab: &Lab, hosts: &[u8]) -> Vec<Instance> {
         let process = Process::start(command.arg("redis.conf").current_dir(&folder), &folder.join("log"));
         wait_until("it has its data", SOON, || {
             let info = Client::reach(address, SOON).and_then(|mut client| client.try_call(&["INFO", "replication"]));
-            info.is_ok_and(|info| {
-                ["role:master", "link_status:up"]
-                    .iter()
-                    .any(|line| info.text().contains(line))
-            })
+            info.is_ok_and(|info| ["role:master", "link_status:up"].iter().any(|line| info.text().contains(line)))
         });
         Instance { address, process }
     };

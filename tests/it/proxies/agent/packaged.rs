@@ -24,18 +24,10 @@ done"#;
 
 /// The command prefix that limits a process to the unit's capabilities.
 fn unit_limits() -> Vec<String> {
-    let capabilities = UNIT
-        .lines()
-        .find_map(|line| line.strip_prefix("CapabilityBoundingSet="));
-    let capabilities = capabilities
-        .unwrap()
-        .to_lowercase()
-        .replace("cap_", ",+")
-        .replace(' ', "");
+    let capabilities = UNIT.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet="));
+    let capabilities = capabilities.unwrap().to_lowercase().replace("cap_", ",+").replace(' ', "");
     let bounding_set = format!("--bounding-set=-all{capabilities}");
-    ["setpriv", "--no-new-privs", "--inh-caps=-all", &bounding_set]
-        .map(String::from)
-        .into()
+    ["setpriv", "--no-new-privs", "--inh-caps=-all", &bounding_set].map(String::from).into()
 }
 
 /// A proxy under a service manager, and its agent.
@@ -71,21 +63,14 @@ impl Service {
         wait_until("the proxy serves", SOON, || ask(&listen, &["GET", "key"]).is_some());
         agent.start_under(&unit_limits());
         agent.wait_up_to_date();
-        Self {
-            agent,
-            listen,
-            _manager: manager,
-        }
+        Self { agent, listen, _manager: manager }
     }
 
     fn wait_reads_from(&self, instance: &Instance) {
         instance.call(&["CONFIG", "RESETSTAT"]);
         wait_until("the proxy reads from the instance", SOON, || {
             ask(&self.listen, &["STRLEN", "key"]);
-            instance
-                .call(&["INFO", "commandstats"])
-                .text()
-                .contains("cmdstat_strlen")
+            instance.call(&["INFO", "commandstats"]).text().contains("cmdstat_strlen")
         });
     }
 }
@@ -109,10 +94,7 @@ fn two_agents_of_one_host_switch_their_own_proxies_without_a_restart() {
     fs::set_permissions(sockets.path(), Permissions::from_mode(0o777)).unwrap();
     let (socket, stats) = (sockets.path().join("shop").display().to_string(), lab.port());
     let writer = Service::start(&lab, &fleet, ("shop", socket), [stats; 2], "");
-    let (listen, reads) = (
-        format!("127.0.0.1:{}", lab.port()),
-        "[pools]\nread = { pool = \"none\", reads = true }\n",
-    );
+    let (listen, reads) = (format!("127.0.0.1:{}", lab.port()), "[pools]\nread = { pool = \"none\", reads = true }\n");
     let reader = Service::start(&lab, &fleet, ("read", listen), [lab.port(), stats], reads);
     writer.wait_reads_from(&fleet.beta[0]);
     reader.wait_reads_from(&fleet.beta[1]);
@@ -134,8 +116,6 @@ fn two_agents_of_one_host_switch_their_own_proxies_without_a_restart() {
     assert_eq!([&writer, &reader].map(|service| starts(&service.agent)), started);
 
     let of_neighbour = |service: &Service| service.agent.logged(&["statistics belong to another proxy"]);
-    wait_until("the reader's agent recognises its neighbour", SOON, || {
-        of_neighbour(&reader) > 0
-    });
+    wait_until("the reader's agent recognises its neighbour", SOON, || of_neighbour(&reader) > 0);
     assert_eq!(of_neighbour(&writer), 0);
 }

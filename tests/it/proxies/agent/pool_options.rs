@@ -52,11 +52,7 @@ impl Proxy {
         };
         let mut file = format!("shop:\n  listen: {listen}\n  redis: true\n");
         let options = OPTIONS.iter().zip(row).map(|(values, value)| values[value]);
-        file.extend(
-            options
-                .filter(|line| !line.is_empty())
-                .map(|line| format!("  {line}\n")),
-        );
+        file.extend(options.filter(|line| !line.is_empty()).map(|line| format!("  {line}\n")));
         let names = [[" alpha", " beta"], ["", ""]][row[UNNAMED]];
         file += &format!("  servers:\n   - {}:1{}\n", fleet.alpha[0].address, names[0]);
         file += &format!("   - {}:1{}\n", fleet.beta[0].address, names[1]);
@@ -198,9 +194,7 @@ fn a_late_agent_restarts_a_proxy_that_ejects_instead_of_closing_its_connection_t
     assert!(of_beta.len() < STREAK);
     agent.start();
     wait_until("the restart begins", SOON, || agent.file("restarting").exists());
-    holds_for("no other key is accepted", Duration::from_secs(1), || {
-        accepted() == of_beta
-    });
+    holds_for("no other key is accepted", Duration::from_secs(1), || accepted() == of_beta);
 }
 
 /// Every acknowledged key should stay readable. But until its agent has started, twemproxy ejects a server that closes its connection,

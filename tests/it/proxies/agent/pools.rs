@@ -40,9 +40,7 @@ fn a_new_server_waits_for_the_cluster_and_gets_its_keys_then() {
     };
     wait_until("the proxy serves", SOON, || write(0));
     let address = format!("127.0.0.1:{port} nutcracker");
-    wait_until("the agent reports the version", SOON, || {
-        node.reports().contains(&format!("{address} runs shop 5"))
-    });
+    wait_until("the agent reports the version", SOON, || node.reports().contains(&format!("{address} runs shop 5")));
 
     node.change(|script| _ = script.pools.insert("shop".to_owned(), topology(6, &ports)));
     wait_until("the agent asks before it restarts the proxy", SOON, || {
@@ -51,9 +49,7 @@ fn a_new_server_waits_for_the_cluster_and_gets_its_keys_then() {
     let file = || std::fs::read_to_string(agent.file("live.yml")).unwrap();
     assert!(!file().contains("s1"), "{}", file());
     node.change(|script| script.permission = "go");
-    wait_until("the proxy runs the new version", SOON, || {
-        node.reports().contains(&format!("{address} runs shop 6"))
-    });
+    wait_until("the proxy runs the new version", SOON, || node.reports().contains(&format!("{address} runs shop 6")));
     wait_until("all keys can be written", SOON, || (0..40).all(write));
     for one in &redis {
         let keys = one.call(&["DBSIZE"]);
@@ -65,21 +61,13 @@ fn a_new_server_waits_for_the_cluster_and_gets_its_keys_then() {
     // A restarted node knows nothing of the proxy.
     node.change(|script| script.reports.clear());
     node.hang_up();
-    wait_until("the node gets the report again", SOON, || {
-        node.reports().contains(&format!("{address} runs shop 6"))
-    });
+    wait_until("the node gets the report again", SOON, || node.reports().contains(&format!("{address} runs shop 6")));
 
     // With another address it is still one proxy.
     let other = lab.port();
-    std::fs::write(
-        agent.file("n.yml"),
-        template.replace(&port.to_string(), &other.to_string()),
-    )
-    .unwrap();
+    std::fs::write(agent.file("n.yml"), template.replace(&port.to_string(), &other.to_string())).unwrap();
     let former = format!("forget 127.0.0.1:{port}");
-    wait_until("the cluster forgets the former address", SOON, || {
-        node.reports().contains(&former)
-    });
+    wait_until("the cluster forgets the former address", SOON, || node.reports().contains(&former));
     agent.terminate();
     let signed_off = format!("forget 127.0.0.1:{other}");
     assert_eq!(node.reports().last(), Some(&signed_off), "the proxy has ended too");
@@ -101,10 +89,7 @@ fn check_names_the_share_of_keys_that_would_move() {
     assert!(same.contains("pool shop tracks cluster pool shop, version 5"), "{same}");
     assert!(same.contains("n.yml line 9: shop/s1 tracks group shop-s1"), "{same}");
     let swapped = check("   - 127.0.0.1:12:1 s0\n   - 127.0.0.1:11:1 s1\n");
-    assert!(
-        swapped.contains("100 % of its keys would move to a different Redis instance"),
-        "{swapped}"
-    );
+    assert!(swapped.contains("100 % of its keys would move to a different Redis instance"), "{swapped}");
 }
 
 #[test]
@@ -130,19 +115,14 @@ fn a_proxy_follows_the_groups_that_import_has_made_for_its_servers() {
     let old = node.primary_of("shop-s0");
     std::fs::write(agent.file("n.yml"), file(old)).unwrap();
     let (code, text) = check();
-    assert!(
-        code == Some(0) && text.contains("shop/s0 tracks group shop-s0"),
-        "{text}"
-    );
+    assert!(code == Some(0) && text.contains("shop/s0 tracks group shop-s0"), "{text}");
 
     agent.start();
     agent.wait_up_to_date();
     assert!(node.call(&["SENTINEL", "FAILOVER", "shop-s0"]).is_ok());
     wait_until("the primary moves", FAILOVER, || node.primary_of("shop-s0") != old);
     let new = file(node.primary_of("shop-s0"));
-    wait_until("the file has its address", SOON, || {
-        std::fs::read_to_string(agent.file("n.yml")).unwrap() == new
-    });
+    wait_until("the file has its address", SOON, || std::fs::read_to_string(agent.file("n.yml")).unwrap() == new);
     agent.wait_up_to_date();
     assert_eq!(agent.logged(&["the group does not exist in the cluster"]), 0);
 }
@@ -163,10 +143,7 @@ fn the_cluster_lists_the_version_that_the_proxy_of_an_agent_with_the_manuals_rul
     assert!(node.call(&words).is_ok());
     let password = lab.secret("agent-password", "PASSWORD");
     let (port, stats) = (lab.port(), lab.port());
-    let rest = format!(
-        "user = \"proxy\"\npassword-file = \"{password}\"\n{}",
-        runs_nutcracker(stats)
-    );
+    let rest = format!("user = \"proxy\"\npassword-file = \"{password}\"\n{}", runs_nutcracker(stats));
     let mut agent = Agent::new(&lab, &[node.port], &rest);
     let template = format!("shop:\n  listen: 127.0.0.1:{port}\n  redis: true\n");
     std::fs::write(agent.file("n.yml"), template).unwrap();
@@ -185,13 +162,6 @@ fn the_cluster_lists_the_version_that_the_proxy_of_an_agent_with_the_manuals_rul
     wait_until("the primary moves", FAILOVER, || node.primary_of("shop-s0") != old);
     wait_until("the proxy runs the version with the new primary", SOON, runs_newest);
     let shown = std::fs::read_to_string(agent.file("live.yml")).unwrap();
-    assert!(
-        shown.contains(&format!("127.0.0.1:{}:1 s0", node.primary_of("shop-s0"))),
-        "{shown}"
-    );
-    assert_eq!(
-        node.call(&["ACL", "LOG"]).items(),
-        [],
-        "the rules lack a command or a channel"
-    );
+    assert!(shown.contains(&format!("127.0.0.1:{}:1 s0", node.primary_of("shop-s0"))), "{shown}");
+    assert_eq!(node.call(&["ACL", "LOG"]).items(), [], "the rules lack a command or a channel");
 }

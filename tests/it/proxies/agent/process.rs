@@ -38,11 +38,7 @@ impl Agent {
         std::fs::create_dir_all(&folder).unwrap();
         let log = folder.join("log");
         world.watch_log(&log);
-        let agent = Self {
-            folder,
-            log,
-            process: None,
-        };
+        let agent = Self { folder, log, process: None };
         agent.configure(ports, rest);
         agent
     }
@@ -110,19 +106,13 @@ impl Agent {
     /// Counts the lines of the log that contain all these words.
     pub(crate) fn logged(&self, words: &[&str]) -> usize {
         let log = self.log_text();
-        log.lines()
-            .filter(|line| words.iter().all(|word| line.contains(word)))
-            .count()
+        log.lines().filter(|line| words.iter().all(|word| line.contains(word))).count()
     }
 
     /// Runs `cfgserver agent` with these arguments and this agent's configuration.
     pub(crate) fn run(&self, words: &[&str]) -> Output {
         let mut command = cfgserver();
-        command
-            .arg("agent")
-            .args(words)
-            .arg("--config")
-            .arg(self.file("agent.toml"));
+        command.arg("agent").args(words).arg("--config").arg(self.file("agent.toml"));
         command.output().unwrap()
     }
 

@@ -46,18 +46,12 @@ fn expected_failure_a_read_in_flight_fails_when_its_replica_is_drained() {
     fleet.run(&["changes", "resume"]);
     wait_until("the proxy reports", SOON, || reported_reads(&fleet).len() == 1);
     let reported = reported_reads(&fleet);
-    let serving = fleet
-        .alpha
-        .iter()
-        .find(|one| reported == [one.address.to_string()])
-        .unwrap();
+    let serving = fleet.alpha.iter().find(|one| reported == [one.address.to_string()]).unwrap();
 
     // A write pause holds scripts back, but not the agent's CLIENT KILL.
     assert!(serving.call(&["CLIENT", "PAUSE", "20000", "WRITE"]).is_ok());
     let mut reader = TcpStream::connect(&listen).unwrap();
-    reader
-        .write_all(b"*4\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$3\r\nkey\r\n")
-        .unwrap();
+    reader.write_all(b"*4\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$3\r\nkey\r\n").unwrap();
     wait_until("the read is in flight", SOON, || {
         serving.call(&["INFO", "clients"]).text().contains("blocked_clients:1")
     });
@@ -79,11 +73,7 @@ fn reads_leave_a_replica_before_it_is_drained_or_promoted() {
     wait_until("the proxy reports", SOON, || reported_reads(&fleet).len() == 1);
     let serving = || {
         let reported = reported_reads(&fleet);
-        fleet
-            .alpha
-            .iter()
-            .position(|one| reported == [one.address.to_string()])
-            .unwrap()
+        fleet.alpha.iter().position(|one| reported == [one.address.to_string()]).unwrap()
     };
     let first = serving();
     let (code, said) = drain(&fleet, &fleet.alpha[first], &[]);
@@ -91,12 +81,7 @@ fn reads_leave_a_replica_before_it_is_drained_or_promoted() {
     assert_eq!(serving(), 3 - first, "at the moment when the host may be rebooted");
     fleet.alpha[first].call(&["CONFIG", "RESETSTAT"]);
     assert_eq!(ask(&listen, &["GET", "key"]).as_deref(), Some("$-1"));
-    assert!(
-        !fleet.alpha[first]
-            .call(&["INFO", "commandstats"])
-            .text()
-            .contains("cmdstat_get")
-    );
+    assert!(!fleet.alpha[first].call(&["INFO", "commandstats"]).text().contains("cmdstat_get"));
 
     let (code, said) = fleet.run(&["undrain", &fleet.alpha[first].address.ip().to_string()]);
     assert_eq!(code, 0, "{said}");
@@ -105,10 +90,7 @@ fn reads_leave_a_replica_before_it_is_drained_or_promoted() {
     fleet.alpha[first].call(&["CONFIG", "SET", "replica-priority", "1"]);
     wait_until("the node knows the priority", SOON, || {
         let replicas = fleet.cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
-        replicas
-            .items()
-            .iter()
-            .any(|one| one.field("slave-priority") == Some("1"))
+        replicas.items().iter().any(|one| one.field("slave-priority") == Some("1"))
     });
     let (code, said) = drain(&fleet, &fleet.alpha[0], &[]);
     assert_eq!((code, fleet.primary()), (0, first), "{said}");
@@ -153,10 +135,7 @@ fn an_agent_whose_reports_are_refused_fails_every_check_and_blocks_a_drain() {
     let user = ["ACL", "SETUSER", "proxy", "on", ">secret", "allchannels", "+@all"];
     assert!(node.call(&[&user[..], &["-cfg|proxy"]].concat()).is_ok());
     let mut agent = fleet.agent(&lab, &file, "");
-    let login = format!(
-        "user = \"proxy\"\npassword-file = \"{}\"\n",
-        lab.secret("agent-password", "secret")
-    );
+    let login = format!("user = \"proxy\"\npassword-file = \"{}\"\n", lab.secret("agent-password", "secret"));
     let config = std::fs::read_to_string(agent.file("agent.toml")).unwrap();
     std::fs::write(agent.file("agent.toml"), login + &config).unwrap();
     fleet.run(&["changes", "resume"]);
@@ -166,9 +145,7 @@ fn an_agent_whose_reports_are_refused_fails_every_check_and_blocks_a_drain() {
     assert_eq!(fleet.run(&["status"]).0, 0, "a check registers no proxy");
 
     agent.start();
-    wait_until("the agent's status says so", SOON, || {
-        says_so(shown(&agent.run(&["status"])))
-    });
+    wait_until("the agent's status says so", SOON, || says_so(shown(&agent.run(&["status"]))));
     wait_until("the cluster's status says so", SOON, || says_so(fleet.run(&["status"])));
     let drained = drain(&fleet, &fleet.alpha[0], &[]);
     assert!(says_so(drained.clone()) && drained.1.contains(&listen), "{drained:?}");
@@ -194,9 +171,7 @@ fn proxies_spread_their_reads_over_the_replicas() {
     let mut agent = fleet.agent(&lab, &pools.iter().map(file).collect::<String>(), &mapping);
     agent.start();
     let replicas: BTreeSet<String> = fleet.alpha[1..].iter().map(|one| one.address.to_string()).collect();
-    wait_until("both replicas serve", SOON, || {
-        BTreeSet::from_iter(reported_reads(&fleet)) == replicas
-    });
+    wait_until("both replicas serve", SOON, || BTreeSet::from_iter(reported_reads(&fleet)) == replicas);
 }
 
 #[test]
@@ -244,10 +219,7 @@ fn a_server_that_tracks_no_group_blocks_a_drain_and_fails_the_status_after_a_fai
         code == 0 && status.contains("shop/typed will still point to")
     });
     let (code, said) = drain(&fleet, &fleet.alpha[0], &[]);
-    assert!(
-        code == 1 && said.contains("shop/typed does not track a group"),
-        "{said}"
-    );
+    assert!(code == 1 && said.contains("shop/typed does not track a group"), "{said}");
     assert_eq!(fleet.run(&["failover", "alpha", "--yes"]).0, 0);
     let (code, status) = fleet.run(&["status"]);
     assert!(code == 2 && status.contains("writes to shop/typed fail"), "{status}");
@@ -281,8 +253,5 @@ fn a_released_proxy_has_plain_addresses_and_no_names() {
     let expected = file.replace(&fleet.alpha[0].address.to_string(), &primary.to_string());
     assert_eq!(text(&agent, "n.yml"), expected);
     assert_eq!(text(&agent, "hosts"), "127.0.0.1 localhost\n");
-    assert!(
-        text(&agent, "hosts-at-restart").contains(".cfgserver"),
-        "the old process needs them"
-    );
+    assert!(text(&agent, "hosts-at-restart").contains(".cfgserver"), "the old process needs them");
 }

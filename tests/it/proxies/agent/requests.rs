@@ -72,17 +72,10 @@ fn a_pool_with_more_requests_than_the_fleet_file_says_needs_attention() {
 
     let before = document(node, &["CFG", "TOPOLOGY", "shop"]);
     apply(5);
-    assert_eq!(
-        document(node, &["CFG", "TOPOLOGY", "shop"]),
-        before,
-        "proxies need no new version"
-    );
+    assert_eq!(document(node, &["CFG", "TOPOLOGY", "shop"]), before, "proxies need no new version");
     let status = |words: &[&str]| {
-        let command = cfgserver()
-            .arg("status")
-            .args(words)
-            .env("CFGSERVER_NODES", format!("127.0.0.1:{}", node.port))
-            .output();
+        let command =
+            cfgserver().arg("status").args(words).env("CFGSERVER_NODES", format!("127.0.0.1:{}", node.port)).output();
         shown(&command.unwrap())
     };
     wait_until("the pool is named", SOON, || {

@@ -37,32 +37,20 @@ fn folder_with() -> (AgentFolder, Config) {
 }
 
 fn server1(primary: &str, replicas: &[&str]) -> cfgserver_agent::RoutingTable {
-    table(&[
-        ("sigma-server1", primary, 2, replicas),
-        ("sigma-server2", "10.0.0.4:6379", 1, &[]),
-    ])
+    table(&[("sigma-server1", primary, 2, replicas), ("sigma-server2", "10.0.0.4:6379", 1, &[])])
 }
 
 #[tokio::test]
 async fn a_failover_that_the_proxy_followed_by_itself_needs_no_restart() {
     let (folder, config) = folder_with();
     let mut output = open(&config).await;
-    assert_eq!(
-        output.needed().groups,
-        ["sigma-server1", "sigma-server2"].map(str::to_owned).into()
-    );
+    assert_eq!(output.needed().groups, ["sigma-server1", "sigma-server2"].map(str::to_owned).into());
     moved(&output.start(&server1("10.0.0.1:6379", &["10.0.0.2:6379"])).await);
-    assert_eq!(
-        (folder.read("out.yml").as_str(), folder.count("restarted")),
-        (TEMPLATE, 1)
-    );
+    assert_eq!((folder.read("out.yml").as_str(), folder.count("restarted")), (TEMPLATE, 1));
     // BDRP replaced the entry of the promoted replica: the new primary now serves the reads too.
     let switched = rewritten("     10.0.0.2:6379:1\n     10.0.0.2:6379:1\n");
     folder.write("out.yml", &switched);
-    assert_eq!(
-        output.apply(&server1("10.0.0.2:6379", &[])).await,
-        ApplyOutcome::Unchanged
-    );
+    assert_eq!(output.apply(&server1("10.0.0.2:6379", &[])).await, ApplyOutcome::Unchanged);
     assert_eq!((folder.read("out.yml"), folder.count("restarted")), (switched, 1));
 }
 
@@ -78,10 +66,7 @@ async fn lost_read_replicas_come_back_with_one_restart() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(moved(&output.apply(&whole).await), [""; 0], "no primary moved");
-    let expected = TEMPLATE.replace(
-        "10.0.0.1:6379:1\n     10.0.0.2:6379:1",
-        "10.0.0.2:6379:1\n     10.0.0.1:6379:1",
-    );
+    let expected = TEMPLATE.replace("10.0.0.1:6379:1\n     10.0.0.2:6379:1", "10.0.0.2:6379:1\n     10.0.0.1:6379:1");
     assert_eq!((folder.read("out.yml"), folder.count("restarted")), (expected, 2));
     assert_eq!(output.apply(&whole).await, ApplyOutcome::Unchanged);
 }
@@ -149,27 +134,15 @@ async fn a_proxy_that_overwrites_the_new_file_is_restarted_again() {
 #[tokio::test]
 async fn an_ipv6_primary_is_refused_without_blocking_other_servers() {
     let (folder, config) = folder_with();
-    folder.write(
-        "proxy.yml",
-        &TEMPLATE.replace("10.0.0.4:6379:1", "10.0.0.4:6379:1\n     10.0.0.5:6379:1"),
-    );
+    folder.write("proxy.yml", &TEMPLATE.replace("10.0.0.4:6379:1", "10.0.0.4:6379:1\n     10.0.0.5:6379:1"));
     let mut output = open(&config).await;
     let table = table(&[
         ("sigma-server1", "[::1]:6379", 2, &[]),
         ("sigma-server2", "10.0.0.5:6379", 2, &["10.0.0.4:6379", "[::1]:1"]),
     ]);
-    assert_eq!(
-        moved(&output.start(&table).await),
-        ["sigma/server2 10.0.0.4:6379 10.0.0.5:6379"]
-    );
-    assert_eq!(
-        folder.read("out.yml"),
-        TEMPLATE.replace("10.0.0.4:6379:1", "10.0.0.5:6379:1\n     10.0.0.4:6379:1")
-    );
+    assert_eq!(moved(&output.start(&table).await), ["sigma/server2 10.0.0.4:6379 10.0.0.5:6379"]);
+    assert_eq!(folder.read("out.yml"), TEMPLATE.replace("10.0.0.4:6379:1", "10.0.0.5:6379:1\n     10.0.0.4:6379:1"));
     let stuck = output.status().stuck;
     assert_eq!(stuck.len(), 1);
-    assert!(
-        stuck[0].server == "sigma/server1" && stuck[0].reason.contains("IPv6"),
-        "{stuck:?}"
-    );
+    assert!(stuck[0].server == "sigma/server1" && stuck[0].reason.contains("IPv6"), "{stuck:?}");
 }

@@ -94,10 +94,7 @@ async fn a_proxy_that_exits_after_a_change_is_restarted_with_growing_pauses() {
     output.start(&unchanged()).await;
     started(&folder, 1).await;
     let reason = refused(&output.apply(&one_at("10.0.0.9:7000", 2)).await);
-    assert!(
-        reason.contains("the new file is installed") && reason.contains("exited with code 7"),
-        "{reason}"
-    );
+    assert!(reason.contains("the new file is installed") && reason.contains("exited with code 7"), "{reason}");
     eventually("three restarts", || folder.count("started") >= 4).await;
     assert!(folder.count("started") <= 6, "with growing pauses");
     // The supervisor restarts the proxy. Applying the same table again must not cause further restarts.
@@ -114,10 +111,7 @@ async fn a_proxy_that_ignores_sigterm_is_killed_with_its_children() {
         folder_with("trap '' TERM; sleep 600 & echo $! > grandchild; echo $$ >> started; wait; sleep 600");
     let mut output = open(&config).await;
     output.start(&unchanged()).await;
-    let (child, grandchild) = (
-        started(&folder, 1).await,
-        folder.read("grandchild").trim().parse().unwrap(),
-    );
+    let (child, grandchild) = (started(&folder, 1).await, folder.read("grandchild").trim().parse().unwrap());
     output.stop().await;
     assert!(!is_running(child));
     eventually("the grandchild has ended", || !is_running(grandchild)).await;

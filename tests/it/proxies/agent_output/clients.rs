@@ -44,24 +44,11 @@ fn list(folder: &AgentFolder, name: &str) -> String {
 async fn bdrp_starts_with_its_clients_and_needs_no_restart_for_others() {
     let (folder, config) = folder_with("clients-file = \"clients\"");
     let mut output = open(&config).await;
-    moved(
-        &output
-            .start(&clients(5, json!({"10.9.0.7": "r", "10.1.0.0/30": "rw"})))
-            .await,
-    );
+    moved(&output.start(&clients(5, json!({"10.9.0.7": "r", "10.1.0.0/30": "rw"}))).await);
     let all = "10.1.0.0 rw, 10.1.0.1 rw, 10.1.0.2 rw, 10.1.0.3 rw, 10.9.0.7 r";
-    assert_eq!(
-        (list(&folder, "found").as_str(), folder.read("bns").as_str()),
-        (all, "")
-    );
-    assert!(
-        folder.names().contains(&"bns".to_owned()),
-        "without it BDRP refuses everybody"
-    );
-    assert!(
-        folder.read("clients").lines().all(|line| line.len() < 99),
-        "BDRP cuts longer lines in two"
-    );
+    assert_eq!((list(&folder, "found").as_str(), folder.read("bns").as_str()), (all, ""));
+    assert!(folder.names().contains(&"bns".to_owned()), "without it BDRP refuses everybody");
+    assert!(folder.read("clients").lines().all(|line| line.len() < 99), "BDRP cuts longer lines in two");
 
     // BDRP compares the dates in whole seconds.
     let date = || fs::metadata(folder.path("clients")).unwrap().mtime();
@@ -69,10 +56,7 @@ async fn bdrp_starts_with_its_clients_and_needs_no_restart_for_others() {
     folder.write("bns", "service.of.the.operator r\n");
     let fewer = clients(6, json!({"10.9.0.7": "w"}));
     assert_eq!(output.apply(&fewer).await, ApplyOutcome::Unchanged);
-    assert_eq!(
-        (list(&folder, "clients").as_str(), folder.count("restarted")),
-        ("10.9.0.7 w", 1)
-    );
+    assert_eq!((list(&folder, "clients").as_str(), folder.count("restarted")), ("10.9.0.7 w", 1));
     let after = date();
     assert!(after > before);
     assert_eq!(output.apply(&fewer).await, ApplyOutcome::Unchanged);
@@ -88,10 +72,7 @@ async fn bdrp_starts_with_its_clients_and_needs_no_restart_for_others() {
 #[tokio::test]
 async fn a_list_that_cannot_be_made_stays_as_it_is() {
     let (folder, config) = folder_with("clients-file = \"clients\"\n[pools]\nbeta = \"beta\"");
-    folder.write(
-        "proxy.yml",
-        &format!("{POOL}{}", POOL.replace("alpha", "beta").replace("33101", "33102")),
-    );
+    folder.write("proxy.yml", &format!("{POOL}{}", POOL.replace("alpha", "beta").replace("33101", "33102")));
     let both = |version: u64, beta: serde_json::Value| {
         let mut table = clients(version, json!({"10.9.0.7": "r"}));
         let mut other = with_clients(document(version, "fnv1a_64", &TWO), beta);
@@ -103,27 +84,14 @@ async fn a_list_that_cannot_be_made_stays_as_it_is() {
     moved(&output.start(&both(5, json!({"10.9.0.7": "r"}))).await);
     assert_eq!(output.status().fault, None);
     for (version, beta, fault) in [
-        (
-            6,
-            json!({"10.9.0.7": "rw"}),
-            "pools alpha and beta have different clients",
-        ),
+        (6, json!({"10.9.0.7": "rw"}), "pools alpha and beta have different clients"),
         (7, json!({}), "pools alpha and beta have different clients"),
     ] {
         let reason = refused(&output.apply(&both(version, beta)).await);
-        assert!(
-            reason.contains("clients is left unchanged: ") && reason.contains(fault),
-            "{reason}"
-        );
-        assert_eq!(
-            (output.status().fault, list(&folder, "clients").as_str()),
-            (Some(reason), "10.9.0.7 r")
-        );
+        assert!(reason.contains("clients is left unchanged: ") && reason.contains(fault), "{reason}");
+        assert_eq!((output.status().fault, list(&folder, "clients").as_str()), (Some(reason), "10.9.0.7 r"));
     }
-    assert_eq!(
-        output.apply(&both(8, json!({"10.9.0.7": "r"}))).await,
-        ApplyOutcome::Unchanged
-    );
+    assert_eq!(output.apply(&both(8, json!({"10.9.0.7": "r"}))).await, ApplyOutcome::Unchanged);
     assert_eq!((output.status().fault, folder.count("restarted")), (None, 1));
 }
 
@@ -139,10 +107,7 @@ async fn a_proxy_gets_its_new_addresses_also_without_its_clients() {
     assert!(refused(&output.apply(&table).await).contains("missing/clients is left unchanged"));
     fs::create_dir(folder.path("missing")).unwrap();
     assert_eq!(output.apply(&table).await, ApplyOutcome::Unchanged);
-    assert_eq!(
-        (list(&folder, "missing/clients").as_str(), folder.count("restarted")),
-        ("10.9.0.7 r", 1)
-    );
+    assert_eq!((list(&folder, "missing/clients").as_str(), folder.count("restarted")), ("10.9.0.7 r", 1));
 }
 
 #[tokio::test]
@@ -153,8 +118,5 @@ async fn nothing_is_written_where_the_operator_names_no_file() {
     moved(&output.start(&clients(5, json!({"10.9.0.7": "r"}))).await);
     assert_eq!(output.status().fault, None);
     let names = folder.names();
-    assert!(
-        !names.iter().any(|name| name == "clients" || name == "bns"),
-        "{names:?}"
-    );
+    assert!(!names.iter().any(|name| name == "clients" || name == "bns"), "{names:?}");
 }

@@ -31,9 +31,7 @@ pub(super) struct AgentFolder {
 impl AgentFolder {
     /// A folder with the template, and with check and restart scripts that succeed and log their argument.
     pub(super) fn new() -> Self {
-        let folder = Self {
-            root: tempfile::tempdir().unwrap(),
-        };
+        let folder = Self { root: tempfile::tempdir().unwrap() };
         folder.write("proxy.yml", TEMPLATE);
         folder.script("check", "echo \"$1\" >> checked");
         folder.script("restart", "echo \"$1\" >> restarted");
@@ -60,9 +58,8 @@ impl AgentFolder {
     /// Names of all files in the folder, hidden ones included.
     pub(super) fn names(&self) -> Vec<String> {
         let entries = fs::read_dir(self.root.path()).unwrap();
-        let mut names: Vec<String> = entries
-            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
-            .collect();
+        let mut names: Vec<String> =
+            entries.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned()).collect();
         names.sort();
         names
     }
@@ -96,9 +93,7 @@ impl AgentFolder {
 }
 
 pub(super) async fn open(config: &Config) -> ProxyOutput {
-    ProxyOutput::open(config, Clock::start(), Tasks::default())
-        .await
-        .unwrap()
+    ProxyOutput::open(config, Clock::start(), Tasks::default()).await.unwrap()
 }
 
 pub(super) fn at(text: &str) -> Address {
@@ -108,18 +103,11 @@ pub(super) fn at(text: &str) -> Address {
 /// Builds a table from `(group, primary, version, replicas)`.
 pub(super) fn table(routes: &[(&str, &str, u64, &[&str])]) -> RoutingTable {
     let routes = routes.iter().map(|(group, primary, version, replicas)| {
-        let route = Route {
-            primary: at(primary),
-            version: *version,
-            replicas: replicas.iter().map(|text| at(text)).collect(),
-        };
+        let route =
+            Route { primary: at(primary), version: *version, replicas: replicas.iter().map(|text| at(text)).collect() };
         ((*group).to_owned(), route)
     });
-    RoutingTable {
-        cluster: Some("c".to_owned()),
-        routes: routes.collect(),
-        ..RoutingTable::default()
-    }
+    RoutingTable { cluster: Some("c".to_owned()), routes: routes.collect(), ..RoutingTable::default() }
 }
 
 /// A table with the addresses of the template.
@@ -140,9 +128,7 @@ pub(super) fn moved(outcome: &ApplyOutcome) -> Vec<String> {
     };
     let text = |name: &Option<String>| name.clone().unwrap_or_default();
     let moves = moved.iter();
-    moves
-        .map(|moved| format!("{} {} {}", text(&moved.server), text(&moved.from), moved.to))
-        .collect()
+    moves.map(|moved| format!("{} {} {}", text(&moved.server), text(&moved.from), moved.to)).collect()
 }
 
 /// The reason of a refused outcome.

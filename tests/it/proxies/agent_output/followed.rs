@@ -63,10 +63,7 @@ fn version(output: &ProxyOutput) -> Option<u64> {
 async fn a_planned_change_waits_for_permission_and_a_failover_does_not() {
     let folder = folder();
     let mut output = started(&folder.restarted(""), &known(document(5, "fnv1a_64", &TWO))).await;
-    assert_eq!(
-        (folder.read("proxy.yml"), folder.count("restarted")),
-        (POOL.to_owned(), 0)
-    );
+    assert_eq!((folder.read("proxy.yml"), folder.count("restarted")), (POOL.to_owned(), 0));
     assert_eq!(version(&output), Some(5));
     let mut planned = known(document(6, "fnv1a_64", &THREE));
     assert_eq!(output.apply(&planned).await, ApplyOutcome::Unchanged);
@@ -74,16 +71,9 @@ async fn a_planned_change_waits_for_permission_and_a_failover_does_not() {
     assert!(output.status().pools["alpha"].waits);
 
     planned.routes.get_mut("alpha-one").unwrap().primary = at("10.0.0.9:6379");
-    assert_eq!(
-        moved(&output.apply(&planned).await),
-        ["alpha/one 10.0.0.1:6379 10.0.0.9:6379"]
-    );
+    assert_eq!(moved(&output.apply(&planned).await), ["alpha/one 10.0.0.1:6379 10.0.0.9:6379"]);
     let after_failover = POOL.replace("10.0.0.1", "10.0.0.9");
-    assert_eq!(
-        folder.read("proxy.yml"),
-        after_failover,
-        "the planned change still waits"
-    );
+    assert_eq!(folder.read("proxy.yml"), after_failover, "the planned change still waits");
 
     output.permit_restart(true);
     moved(&output.apply(&planned).await);
@@ -111,10 +101,7 @@ async fn a_proxy_that_cannot_start_gets_the_next_change_without_permission() {
 /// The table after the primary of the first server has moved.
 fn after_switch(servers: &[(&str, &str)]) -> RoutingTable {
     let servers = [&[("one", "10.0.0.9")], &servers[1..]].concat();
-    let mut table = known(TrackedTopology {
-        moved: 7,
-        ..document(7, "fnv1a_64", &servers)
-    });
+    let mut table = known(TrackedTopology { moved: 7, ..document(7, "fnv1a_64", &servers) });
     table.routes.get_mut("alpha-one").unwrap().primary = at("10.0.0.9:6379");
     table
 }
@@ -178,10 +165,7 @@ async fn a_proxy_does_not_follow_a_new_primary_with_the_ring_from_before_a_split
     let folder = folder();
     let mut output = started(&folder.restarted(""), &known(document(5, "fnv1a_64", &TWO))).await;
     moved(&output.apply(&after_switch(&THREE)).await);
-    assert_eq!(
-        folder.read("proxy.yml"),
-        POOL.replace("10.0.0.1", "10.0.0.9") + "   - 10.0.0.3:6379:1 new\n"
-    );
+    assert_eq!(folder.read("proxy.yml"), POOL.replace("10.0.0.1", "10.0.0.9") + "   - 10.0.0.3:6379:1 new\n");
     assert_eq!((version(&output), folder.count("restarted")), (Some(7), 1));
 }
 
@@ -196,9 +180,7 @@ async fn a_proxy_that_cannot_load_the_new_ring_follows_a_failover_but_not_the_cu
         let mut topology = serde_json::to_value(&*table.pools["alpha"]).unwrap();
         topology["servers"][2]["group"] = group.into();
         topology["servers"][2]["part-of"] = "one".into();
-        table
-            .pools
-            .insert("alpha".to_owned(), Arc::new(serde_json::from_value(topology).unwrap()));
+        table.pools.insert("alpha".to_owned(), Arc::new(serde_json::from_value(topology).unwrap()));
         table.routes.get_mut("alpha-two").unwrap().primary = at("10.0.0.8:6379");
         output.apply(&table).await;
         assert!(output.status().pools["alpha"].fault.is_some(), "{:?}", output.status());
@@ -234,10 +216,7 @@ async fn keys_move_only_if_the_operator_allows_it() {
     std::fs::remove_dir_all(folder.path("state")).unwrap();
     let output = started(&config, &known(document(5, "fnv1a_64", &TWO))).await;
     let fault = output.status().pools["alpha"].fault.clone().unwrap();
-    assert!(
-        fault.contains("server two (10.7.7.7:6379) is not in any of the pool's groups"),
-        "{fault}"
-    );
+    assert!(fault.contains("server two (10.7.7.7:6379) is not in any of the pool's groups"), "{fault}");
 }
 
 #[tokio::test]
@@ -247,14 +226,9 @@ async fn servers_with_host_names_are_recognised_by_their_addresses() {
     folder.write("proxy.yml", &named("localhost"));
     let local = [("one", "127.0.0.1"), ("two", "10.0.0.2")];
     let mut table = known(document(5, "fnv1a_64", &local));
-    table
-        .members
-        .insert("alpha-one".to_owned(), [at("127.0.0.1:6379")].into());
+    table.members.insert("alpha-one".to_owned(), [at("127.0.0.1:6379")].into());
     let output = started(&folder.restarted(""), &table).await;
-    assert_eq!(
-        (version(&output), output.status().pools["alpha"].fault.clone()),
-        (Some(5), None)
-    );
+    assert_eq!((version(&output), output.status().pools["alpha"].fault.clone()), (Some(5), None));
 
     folder.write("proxy.yml", &named("no..host"));
     let config = folder.restarted("");
@@ -384,10 +358,7 @@ async fn the_groups_of_a_netease_proxy_are_those_of_the_pool() {
     let mut output = open(&config).await;
     output.permit_restart(true);
     moved(&output.start(&by_group(&["alpha-one", "alpha-two"])).await);
-    assert_eq!(
-        folder.read("proxy.yml"),
-        template.replace("   - alpha-one\n", "   - alpha-one\n   - alpha-two\n")
-    );
+    assert_eq!(folder.read("proxy.yml"), template.replace("   - alpha-one\n", "   - alpha-one\n   - alpha-two\n"));
 }
 
 #[tokio::test]

@@ -18,19 +18,11 @@ async fn the_hook_gets_one_document_for_each_change() {
     assert_eq!(output.needed().groups, ["g", "h"].map(str::to_owned).into());
     output.start(&table(&[])).await;
     eventually("no change is pending", || !output.status().hook.unwrap().pending).await;
-    output
-        .apply(&table(&[
-            ("g", "10.0.0.1:1", 5, &["10.0.0.2:2"]),
-            ("x", "10.0.0.1:1", 5, &[]),
-        ]))
-        .await;
+    output.apply(&table(&[("g", "10.0.0.1:1", 5, &["10.0.0.2:2"]), ("x", "10.0.0.1:1", 5, &[])])).await;
     assert!(output.status().hook.unwrap().pending, "at once");
     eventually("the hook has run", || lines(&folder).len() == 1).await;
     let expected = r#"{"changes":[{"from":null,"group":"g","server":null,"to":"10.0.0.1:1","version":5}],"cluster":"c","groups":{"g":{"primary":"10.0.0.1:1","replicas":["10.0.0.2:2"],"version":5}}}"#;
-    assert_eq!(
-        lines(&folder)[0],
-        serde_json::from_str::<serde_json::Value>(expected).unwrap()
-    );
+    assert_eq!(lines(&folder)[0], serde_json::from_str::<serde_json::Value>(expected).unwrap());
     let moved = table(&[("g", "10.0.0.2:2", 6, &[]), ("h", "10.0.0.3:3", 6, &[])]);
     output.apply(&moved).await;
     eventually("the hook has run for the new primary", || lines(&folder).len() == 2).await;
@@ -53,19 +45,14 @@ async fn the_hook_gets_one_document_for_each_change() {
 #[tokio::test]
 async fn changes_during_failures_are_combined_into_one_document() {
     let folder = AgentFolder::new();
-    folder.script(
-        "hook",
-        "cat > last; echo x >> calls; test -f good && cat last >> documents",
-    );
+    folder.script("hook", "cat > last; echo x >> calls; test -f good && cat last >> documents");
     let mut output = open(&folder.config(HOOK)).await;
     output.start(&table(&[("g", "10.0.0.1:1", 1, &[])])).await;
     eventually("failed once", || output.status().hook.unwrap().fault.is_some()).await;
     let fault = output.status().hook.unwrap().fault.unwrap();
     assert!(fault.contains("code 1"), "{fault}");
     for version in 2..50 {
-        output
-            .apply(&table(&[("g", &format!("10.0.0.1:{version}"), version, &[])]))
-            .await;
+        output.apply(&table(&[("g", &format!("10.0.0.1:{version}"), version, &[])])).await;
     }
     folder.write("good", "");
     eventually("the hook has succeeded", || !output.status().hook.unwrap().pending).await;
@@ -120,12 +107,7 @@ async fn with_a_proxy_the_document_has_the_servers_of_its_file() {
     let folder = AgentFolder::new();
     folder.script("hook", "cat >> documents");
     let mut output = open(&folder.restarted("[hook]\ncommand = [\"./hook\"]\n")).await;
-    output
-        .start(&table(&[
-            ("one", "10.0.0.1:6379", 1, &[]),
-            ("other", "10.0.0.1:1", 1, &[]),
-        ]))
-        .await;
+    output.start(&table(&[("one", "10.0.0.1:6379", 1, &[]), ("other", "10.0.0.1:1", 1, &[])])).await;
     eventually("the hook has run", || lines(&folder).len() == 1).await;
     let document = lines(&folder)[0].clone();
     assert_eq!(document["changes"][0]["server"], "alpha/one");

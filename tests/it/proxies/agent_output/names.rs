@@ -26,20 +26,11 @@ impl Instance {
     fn start(world: &Lab, host: [u8; 4], port: u16) -> Self {
         let address = SocketAddr::new(IpAddr::from(host), port);
         let mut command = Command::new("redis-server");
-        command.args([
-            "--save",
-            "",
-            "--bind",
-            &address.ip().to_string(),
-            "--port",
-            &port.to_string(),
-        ]);
+        command.args(["--save", "", "--bind", &address.ip().to_string(), "--port", &port.to_string()]);
         let log = world.folder().join(format!("redis-{}", address.ip()));
         let process = Process::start(command.current_dir(world.folder()), &log);
         let instance = Self { address, process };
-        wait_until("it answers", SOON, || {
-            instance.call(&["SET", "who", &address.ip().to_string()]).is_some()
-        });
+        wait_until("it answers", SOON, || instance.call(&["SET", "who", &address.ip().to_string()]).is_some());
         instance
     }
 
@@ -63,9 +54,7 @@ fn config(folder: &AgentFolder, stats: u16) -> Config {
 }
 
 fn may_mount() -> bool {
-    let allowed = Command::new("unshare")
-        .args(["--mount", "--map-root-user", "true"])
-        .output();
+    let allowed = Command::new("unshare").args(["--mount", "--map-root-user", "true"]).output();
     allowed.is_ok_and(|output| output.status.success())
 }
 
@@ -106,38 +95,26 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     let process = output.status().child.unwrap().pid;
     assert!(process.is_some());
     assert!(
-        folder
-            .read("proxy.yml")
-            .contains(&format!(".cfgserver:{backend}:1 one # cfgserver: at 127.0.0.21 # mine"))
+        folder.read("proxy.yml").contains(&format!(".cfgserver:{backend}:1 one # cfgserver: at 127.0.0.21 # mine"))
     );
 
     // The former primary still answers: its connections have to be closed.
     for (version, to) in [(2, &second), (3, &first), (4, &second)] {
-        assert!(
-            output.update_host_names(&one(to, version)),
-            "nothing else is to be done"
-        );
+        assert!(output.update_host_names(&one(to, version)), "nothing else is to be done");
         let name = to.address.ip().to_string();
         eventually("the same connection leads to the new primary", || {
             client.try_call(&["GET", "who"]).unwrap().text() == name
         })
         .await;
         assert_eq!(output.apply(&one(to, version)).await, ApplyOutcome::Unchanged);
-        assert!(
-            folder
-                .read("proxy.yml")
-                .contains(&format!("# cfgserver: at {name} # mine"))
-        );
+        assert!(folder.read("proxy.yml").contains(&format!("# cfgserver: at {name} # mine")));
     }
 
     // It hangs, and the proxy leaves it after its timeout.
     let mut second = second;
     second.process.freeze();
     assert!(output.update_host_names(&one(&first, 5)));
-    eventually("the new primary answers", || {
-        client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21"
-    })
-    .await;
+    eventually("the new primary answers", || client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21").await;
     second.process.thaw();
     tokio::time::sleep(Duration::from_millis(50)).await;
 
@@ -147,28 +124,18 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     folder.write("hosts", &hosts);
     let mut next = open(&folder.config(RESTARTED)).await;
     next.start(&one(&second, 6)).await;
-    eventually("the next agent closes them", || {
-        client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.22"
-    })
-    .await;
+    eventually("the next agent closes them", || client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.22").await;
     assert_eq!(folder.count("restarted"), 0);
     next.stop().await;
 
     // The same after it has written the proxy's file as well: only the connection shows the former primary.
     folder.write("hosts", &folder.read("hosts").replace("127.0.0.22 ", "127.0.0.21 "));
-    folder.write(
-        "proxy.yml",
-        &folder.read("proxy.yml").replace("at 127.0.0.22", "at 127.0.0.21"),
-    );
+    folder.write("proxy.yml", &folder.read("proxy.yml").replace("at 127.0.0.22", "at 127.0.0.21"));
     let mut next = open(&folder.config(RESTARTED)).await;
     let mut back = one(&first, 7);
-    back.members
-        .insert("one".to_owned(), members(&[first.address, second.address]));
+    back.members.insert("one".to_owned(), members(&[first.address, second.address]));
     next.start(&back).await;
-    eventually("the next agent finds them", || {
-        client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21"
-    })
-    .await;
+    eventually("the next agent finds them", || client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21").await;
     assert_eq!(folder.count("restarted"), 0);
     next.stop().await;
     assert!(output.update_host_names(&one(&first, 7)));
@@ -177,17 +144,9 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     folder.write("hosts", "127.0.0.1 localhost other\n");
     assert!(output.template_changed().await);
     output.apply(&one(&first, 7)).await;
-    assert!(
-        folder
-            .read("hosts")
-            .starts_with("127.0.0.1 localhost other\n# cfgserver agent ")
-    );
+    assert!(folder.read("hosts").starts_with("127.0.0.1 localhost other\n# cfgserver agent "));
     assert!(folder.read("hosts").contains("127.0.0.21"));
-    assert_eq!(
-        output.status().child.unwrap().pid,
-        process,
-        "the proxy was never restarted"
-    );
+    assert_eq!(output.status().child.unwrap().pid, process, "the proxy was never restarted");
     assert_eq!(output.status().restarted, None);
     output.stop().await;
 }
@@ -252,11 +211,7 @@ async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     output.apply(&one(&second, 2)).await;
-    assert!(
-        folder
-            .read("proxy.yml")
-            .contains(&format!("- {}:1 one", second.address))
-    );
+    assert!(folder.read("proxy.yml").contains(&format!("- {}:1 one", second.address)));
     eventually("the new primary answers", || who(port) == "127.0.0.22").await;
     output.stop().await;
 }
@@ -268,10 +223,7 @@ async fn restart_with(folder: &AgentFolder, output: &ProxyOutput, file: &str, po
     let before = process();
     let id = Pid::from_raw(before.unwrap().try_into().unwrap()).unwrap();
     kill_process(id, Signal::KILL).unwrap();
-    eventually("the proxy has the address of that file", || {
-        process() != before && who(port) == "127.0.0.21"
-    })
-    .await;
+    eventually("the proxy has the address of that file", || process() != before && who(port) == "127.0.0.21").await;
 }
 
 /// Acts as the delivery loop until it has restarted the proxy.
@@ -305,9 +257,7 @@ async fn a_proxy_that_is_restarted_with_an_old_file_returns_to_the_primary() {
     let mut output = open(&config(&folder, world.port())).await;
     output.start(&one(&second, 2)).await;
     let mut known = one(&second, 2);
-    known
-        .members
-        .insert("one".to_owned(), members(&[first.address, second.address]));
+    known.members.insert("one".to_owned(), members(&[first.address, second.address]));
     output.apply(&known).await;
     restart_with(&folder, &output, &old, port).await;
     folder.write("proxy.yml", &own);
@@ -324,18 +274,10 @@ async fn a_hosts_file_that_cannot_be_written_leaves_addresses_and_restarts() {
     let mut output = open(&folder.restarted(names)).await;
     let address = table(&[("one", "10.0.0.7:6379", 1, &[]), ("two", "10.0.0.2:6379", 1, &[])]);
     output.start(&address).await;
-    assert!(
-        folder.read("proxy.yml").contains("- 10.0.0.7:6379:1 one"),
-        "{}",
-        folder.read("proxy.yml")
-    );
+    assert!(folder.read("proxy.yml").contains("- 10.0.0.7:6379:1 one"), "{}", folder.read("proxy.yml"));
     assert_eq!(folder.count("restarted"), 1);
     let status = output.status();
-    assert!(
-        status
-            .names_fault
-            .is_some_and(|fault| fault.starts_with("cannot write "))
-    );
+    assert!(status.names_fault.is_some_and(|fault| fault.starts_with("cannot write ")));
     assert_eq!(status.named, 0);
     assert!(!output.update_host_names(&address));
 }
@@ -348,16 +290,11 @@ async fn the_status_names_a_server_whose_group_has_two_ports() {
     assert!(output.needed().members.contains("one"));
     let mut known = table(&[("one", "10.0.0.7:6379", 1, &[]), ("two", "10.0.0.2:6379", 1, &[])]);
     for (group, replica) in [("one", "10.0.0.8:6380"), ("two", "10.0.0.3:6379")] {
-        known
-            .members
-            .insert(group.to_owned(), members(&[replica.parse().unwrap()]));
+        known.members.insert(group.to_owned(), members(&[replica.parse().unwrap()]));
     }
     output.start(&known).await;
     let named = output.status().other_ports;
-    assert!(
-        matches!(named.as_slice(), [server] if server.ends_with("/one")),
-        "{named:?}"
-    );
+    assert!(matches!(named.as_slice(), [server] if server.ends_with("/one")), "{named:?}");
 }
 
 /// At the new address another group may have an instance with the former port.
@@ -373,20 +310,11 @@ async fn until_a_restart_a_name_leads_nowhere_with_the_port_of_another_primary()
     let hosts = folder.read("hosts");
     let address_of = |port: &str| {
         let is_it = |line: &&str| line.contains(" one.") && line.contains(port);
-        hosts
-            .lines()
-            .find(is_it)
-            .and_then(|line| line.split_whitespace().next())
+        hosts.lines().find(is_it).and_then(|line| line.split_whitespace().next())
     };
-    assert_eq!(
-        (address_of("6379"), address_of("6380")),
-        (Some("10.0.0.7"), Some("10.0.0.2"))
-    );
+    assert_eq!((address_of("6379"), address_of("6380")), (Some("10.0.0.7"), Some("10.0.0.2")));
     let outcome = output.apply(&at("10.0.0.2:6380", 2)).await;
     assert!(matches!(outcome, ApplyOutcome::Applied { .. }), "{outcome:?}");
     assert_eq!(folder.count("restarted"), restarts + 1);
-    assert!(
-        !folder.read("hosts").contains("10.0.0.7"),
-        "nobody uses that name any more"
-    );
+    assert!(!folder.read("hosts").contains("10.0.0.7"), "nobody uses that name any more");
 }

@@ -19,9 +19,7 @@ fn file(port: u16, primary: u16) -> String {
 fn config(folder: &AgentFolder, stats: u16) -> Config {
     let run = format!("nutcracker -c {{file}} -a 127.0.0.1 -s {stats} -o nutcracker.log");
     let words: Vec<&str> = run.split(' ').collect();
-    folder.config(&format!(
-        "[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nrun = {words:?}\n"
-    ))
+    folder.config(&format!("[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nrun = {words:?}\n"))
 }
 
 fn one(port: u16, version: u64) -> RoutingTable {
@@ -64,14 +62,9 @@ async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds_timed() {
         }
     });
     let mut gaps = Vec::new();
-    for (version, (to, name)) in [(&second, "second"), (&first, "first"), (&second, "second")]
-        .iter()
-        .enumerate()
-    {
+    for (version, (to, name)) in [(&second, "second"), (&first, "first"), (&second, "second")].iter().enumerate() {
         let outcome = output.apply(&one(to.port, version as u64 + 1)).await;
-        let ApplyOutcome::Applied { proxy_down_ms, .. } = outcome else {
-            panic!("{outcome:?}")
-        };
+        let ApplyOutcome::Applied { proxy_down_ms, .. } = outcome else { panic!("{outcome:?}") };
         gaps.push(proxy_down_ms);
         eventually("the new primary answers", || get(port).as_deref() == Some(name)).await;
     }
@@ -98,10 +91,7 @@ async fn nutcracker_refuses_an_invalid_file() {
         open(&folder.config("[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nrestart = [\"./restart\"]\n"))
             .await;
     let reason = refused(&output.apply(&one(2, 1)).await);
-    assert!(
-        reason.contains("nutcracker -t -c ") && reason.contains("syntax is invalid"),
-        "{reason}"
-    );
+    assert!(reason.contains("nutcracker -t -c ") && reason.contains("syntax is invalid"), "{reason}");
     assert_eq!((folder.read("proxy.yml"), folder.count("restarted")), (bad.clone(), 0));
     folder.write("proxy.yml", &bad.replace("nonsense", "md5"));
     assert!(output.template_changed().await);

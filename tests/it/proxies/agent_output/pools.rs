@@ -35,9 +35,7 @@ async fn unfollowed(config: &Config, table: &RoutingTable) -> Vec<String> {
     output.start(table).await;
     let status = output.status();
     let servers = status.unfollowed.into_iter();
-    servers
-        .map(|server| format!("{}: {}", server.server, server.reason))
-        .collect()
+    servers.map(|server| format!("{}: {}", server.server, server.reason)).collect()
 }
 
 #[tokio::test]
@@ -46,19 +44,10 @@ async fn servers_of_several_pools_follow_one_group_if_both_are_members() {
     let mut output = open(&folder.restarted("")).await;
     assert_eq!(output.needed().members, ["one".to_owned()].into());
     let both = listed("10.0.0.2:6379", 2, &["10.0.0.1:6379", "10.0.0.2:6379"]);
-    assert_eq!(
-        moved(&output.start(&both).await),
-        ["users/one 10.0.0.1:6379 10.0.0.2:6379"]
-    );
+    assert_eq!(moved(&output.start(&both).await), ["users/one 10.0.0.1:6379 10.0.0.2:6379"]);
     let replaced = listed("10.0.0.3:6379", 3, &["10.0.0.3:6379"]);
     let moves = moved(&output.apply(&replaced).await);
-    assert_eq!(
-        moves,
-        [
-            "users/one 10.0.0.2:6379 10.0.0.3:6379",
-            "sessions/one 10.0.0.2:6379 10.0.0.3:6379"
-        ]
-    );
+    assert_eq!(moves, ["users/one 10.0.0.2:6379 10.0.0.3:6379", "sessions/one 10.0.0.2:6379 10.0.0.3:6379"]);
 }
 
 #[tokio::test]
@@ -87,9 +76,7 @@ async fn a_server_that_is_mapped_once_follows_in_every_pool() {
     let replaced = listed("10.0.0.3:6379", 2, &["10.0.0.3:6379"]);
     // An instance that has left the group since, and placeholders.
     for (users, sessions) in [("10.0.0.9:6379", "10.0.0.9:6379"), ("127.0.0.1:1", "0.0.0.0:6379")] {
-        let template = SHARED_NAME
-            .replace("10.0.0.1:6379", users)
-            .replace("10.0.0.2:6379", sessions);
+        let template = SHARED_NAME.replace("10.0.0.1:6379", users).replace("10.0.0.2:6379", sessions);
         let folder = folder_with(&template);
         let config = folder.restarted("output = \"out.yml\"\n[groups]\none = \"one\"");
         assert_eq!(unfollowed(&config, &replaced).await, [""; 0]);
@@ -120,37 +107,23 @@ async fn a_server_stays_undecided_until_the_members_are_listed() {
     assert_eq!(folder.read("out.yml"), SHARED_NAME);
     assert_eq!(output.status().unfollowed, [], "the other server is undecided");
     let both = listed("10.0.0.1:6379", 2, &["10.0.0.1:6379", "10.0.0.2:6379"]);
-    assert_eq!(
-        moved(&output.apply(&both).await),
-        ["sessions/one 10.0.0.2:6379 10.0.0.1:6379"]
-    );
+    assert_eq!(moved(&output.apply(&both).await), ["sessions/one 10.0.0.2:6379 10.0.0.1:6379"]);
     assert_eq!(output.apply(&both).await, ApplyOutcome::Unchanged);
 }
 
 #[tokio::test]
 async fn a_placeholder_follows_the_group_if_the_output_has_a_members_address() {
-    let placeholders = SHARED_NAME
-        .replace("10.0.0.1", "127.0.0.1")
-        .replace("10.0.0.2", "127.0.0.1");
+    let placeholders = SHARED_NAME.replace("10.0.0.1", "127.0.0.1").replace("10.0.0.2", "127.0.0.1");
     let folder = folder_with(&placeholders);
     folder.write("out.yml", &placeholders.replace("127.0.0.1:6379", "10.0.0.1:6379"));
     let config = folder.restarted("output = \"out.yml\"");
     let members = ["10.0.0.1:6379", "10.0.0.2:6379"];
-    assert_eq!(
-        unfollowed(&config, &listed("10.0.0.2:6379", 2, &members)).await,
-        [""; 0]
-    );
+    assert_eq!(unfollowed(&config, &listed("10.0.0.2:6379", 2, &members)).await, [""; 0]);
     let moved = placeholders.replace("127.0.0.1:6379", "10.0.0.2:6379");
     assert_eq!(folder.read("out.yml"), moved);
     // A new address in the template means another server.
-    folder.write(
-        "proxy.yml",
-        &placeholders.replacen("127.0.0.1:6379", "10.7.7.7:6379", 1),
-    );
+    folder.write("proxy.yml", &placeholders.replacen("127.0.0.1:6379", "10.7.7.7:6379", 1));
     let servers = unfollowed(&config, &listed("10.0.0.2:6379", 2, &members)).await;
     assert_eq!(servers.len(), 1, "{servers:?}");
-    assert_eq!(
-        folder.read("out.yml"),
-        moved.replacen("10.0.0.2:6379", "10.7.7.7:6379", 1)
-    );
+    assert_eq!(folder.read("out.yml"), moved.replacen("10.0.0.2:6379", "10.7.7.7:6379", 1));
 }

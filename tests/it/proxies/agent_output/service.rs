@@ -18,10 +18,7 @@ fn folder(body: &str) -> (AgentFolder, Config) {
 /// Listens where the proxy does according to its file.
 fn listener(folder: &AgentFolder) -> UnixListener {
     let path = folder.path("proxy.sock");
-    folder.write(
-        "proxy.yml",
-        &TEMPLATE.replace("127.0.0.1:33101", path.to_str().unwrap()),
-    );
+    folder.write("proxy.yml", &TEMPLATE.replace("127.0.0.1:33101", path.to_str().unwrap()));
     let _ = std::fs::remove_file(&path);
     UnixListener::bind(path).unwrap()
 }

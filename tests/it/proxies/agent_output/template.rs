@@ -128,12 +128,8 @@ async fn servers_without_a_group_are_listed_with_the_reason() {
     let config = folder.restarted("[groups]\none = \"orders\"\n\"alpha/two\" = \"bills\"\nfour = \"x\"\n");
     let output = open(&config).await;
     assert_eq!(output.needed().groups, ["bills", "orders"].map(str::to_owned).into());
-    let unfollowed: Vec<String> = output
-        .status()
-        .unfollowed
-        .iter()
-        .map(|server| format!("{}: {}", server.server, server.reason))
-        .collect();
+    let unfollowed: Vec<String> =
+        output.status().unfollowed.iter().map(|server| format!("{}: {}", server.server, server.reason)).collect();
     let expected = [
         "alpha/three: a Unix socket cannot track a group",
         "alpha/10.0.0.4:6379: no group has its primary at this address",

@@ -56,9 +56,7 @@ impl Player {
         match proxy.kind {
             Kind::Bdrp { buffer_bytes } => {
                 let groups = proxy.groups.iter();
-                let servers: Vec<_> = groups
-                    .map(|(group, address)| (group.as_str(), address.clone()))
-                    .collect();
+                let servers: Vec<_> = groups.map(|(group, address)| (group.as_str(), address.clone())).collect();
                 Self::Bdrp(Bdrp::new(&servers, proxy.wait_ms).with_buffer(buffer_bytes))
             }
             Kind::Netease { sentinels } => {
@@ -121,10 +119,7 @@ impl Play<'_> {
     fn expect(&mut self, wanted: &str, matches: impl FnOnce(&Action) -> bool) {
         let next = self.done.pop_front();
         let place = &self.place;
-        assert!(
-            next.as_ref().is_some_and(matches),
-            "{place}: {wanted}, but it did {next:?}"
-        );
+        assert!(next.as_ref().is_some_and(matches), "{place}: {wanted}, but it did {next:?}");
     }
 
     fn receive(&mut self, bytes: &[u8], whole: bool) {
@@ -226,10 +221,8 @@ impl Play<'_> {
             }
             Line::Roles(others) => {
                 let groups: BTreeSet<_> = self.double().addresses().into_keys().collect();
-                let masters: BTreeMap<_, _> = groups
-                    .into_iter()
-                    .map(|group| (group.clone(), !others.contains(&group)))
-                    .collect();
+                let masters: BTreeMap<_, _> =
+                    groups.into_iter().map(|group| (group.clone(), !others.contains(&group))).collect();
                 self.double().roles(&masters)
             }
             Line::Timer => self.double().timer(),
@@ -251,14 +244,7 @@ fn play_all(cut: Cut) {
     for script in script::all() {
         for case in &script.cases {
             let place = script.name.clone();
-            let mut play = Play {
-                place,
-                cut,
-                case,
-                player: None,
-                open: false,
-                done: VecDeque::new(),
-            };
+            let mut play = Play { place, cut, case, player: None, open: false, done: VecDeque::new() };
             play.run();
         }
     }

@@ -20,16 +20,8 @@ struct Size {
     switches: usize,
 }
 
-const SHORT: Size = Size {
-    proxies: 30,
-    groups: 8,
-    switches: 30,
-};
-const LONG: Size = Size {
-    proxies: 1_000,
-    groups: 20,
-    switches: 100,
-};
+const SHORT: Size = Size { proxies: 30, groups: 8, switches: 30 };
+const LONG: Size = Size { proxies: 1_000, groups: 20, switches: 100 };
 /// One switch is due each time.
 const PACE: Duration = Duration::from_millis(100);
 /// Requests that may be under way at the same time.
@@ -58,11 +50,7 @@ fn a_crowd_of_proxies_follows_all_switches_and_closes_nothing() {
     monitor(&mut stage);
     gather(&mut stage, proxies_of_each_kind(size.proxies));
     let settled = stage.wait_settled();
-    eprintln!(
-        "{} proxies are settled after {:?}",
-        stage.proxies.len(),
-        begun.elapsed()
-    );
+    eprintln!("{} proxies are settled after {:?}", stage.proxies.len(), begun.elapsed());
 
     let leader = stage.cluster.leader();
     let (on_leader, elsewhere) = stage.on_node(leader);
@@ -83,9 +71,7 @@ fn a_crowd_of_proxies_follows_all_switches_and_closes_nothing() {
     let closes = |cause: Cause| {
         let of_cause = |what: &Happening| matches!(what, Happening::Closed { cause: its, .. } if *its == cause);
         let counts = stage.proxies.iter();
-        counts
-            .map(|proxy| proxy.with_history(|history| history.count_since(settled, of_cause)))
-            .sum::<usize>()
+        counts.map(|proxy| proxy.with_history(|history| history.count_since(settled, of_cause))).sum::<usize>()
     };
     eprintln!(
         "{} switches in {took:?} ({refused} requests were refused), from the first event to the last of {} proxies: \
@@ -106,15 +92,8 @@ fn a_crowd_of_proxies_follows_all_switches_and_closes_nothing() {
 /// As many as the limit of open files allows; says so when they are fewer.
 fn proxies_of_each_kind(wanted: usize) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    let limit = if setrlimit(Resource::Nofile, raised).is_ok() {
-        maximum
-    } else {
-        current
-    };
+    let raised = Rlimit { current: maximum, maximum };
+    let limit = if setrlimit(Resource::Nofile, raised).is_ok() { maximum } else { current };
     let allowed = limit.map_or(wanted as u64, |limit| limit.saturating_sub(OTHER_FILES) / 2);
     let count = wanted.min(allowed as usize);
     if count < wanted {
@@ -128,21 +107,14 @@ fn groups(world: &Lab, count: usize) -> Vec<Group> {
     let start = |number: usize| {
         let primary = Redis::start(world, &[]);
         let replica = Redis::start(world, &[&format!("replicaof 127.0.0.1 {}", primary.port)]);
-        Group {
-            name: format!("pool-{number:02}"),
-            members: vec![primary, replica],
-        }
+        Group { name: format!("pool-{number:02}"), members: vec![primary, replica] }
     };
     let groups: Vec<Group> = (0..count).map(start).collect();
     for group in &groups {
-        let [primary, replica] = group.members.as_slice() else {
-            unreachable!()
-        };
+        let [primary, replica] = group.members.as_slice() else { unreachable!() };
         wait_until("the replica is in sync", FAILOVER, || replica.follows(primary.port));
         primary.call(&["SET", "born", &group.name]);
-        wait_until("it has the first key", FAILOVER, || {
-            replica.call(&["GET", "born"]).text() == group.name
-        });
+        wait_until("it has the first key", FAILOVER, || replica.call(&["GET", "born"]).text() == group.name);
     }
     groups
 }

@@ -132,10 +132,7 @@ impl Driver {
             .enable_all()
             .build()
             .unwrap();
-        Self {
-            runtime,
-            roles: Arc::new(Roles::Instances),
-        }
+        Self { runtime, roles: Arc::new(Roles::Instances) }
     }
 
     /// The roles of these instances are asked for every so often from now on, and not by each proxy.
@@ -145,19 +142,12 @@ impl Driver {
 
     pub(crate) fn drive(&self, plan: Plan) -> Proxy {
         let book = Book {
-            history: History {
-                started: now(),
-                entries: Vec::new(),
-            },
+            history: History { started: now(), entries: Vec::new() },
             addresses: plan.double.addresses(),
             ready: plan.double.ready(),
             unverified_moves: 0,
         };
-        let proxy = Proxy {
-            name: plan.name,
-            book: Arc::new(Mutex::new(book)),
-            cut: Arc::default(),
-        };
+        let proxy = Proxy { name: plan.name, book: Arc::new(Mutex::new(book)), cut: Arc::default() };
         let drive = Drive {
             double: plan.double,
             sentinels: plan.sentinels,
@@ -310,11 +300,7 @@ impl Drive {
     }
 
     fn end(&mut self, actions: Vec<Action>) -> End {
-        if self.note_all(actions, &Source::Connection).abort {
-            End::Aborted
-        } else {
-            End::Retry
-        }
+        if self.note_all(actions, &Source::Connection).abort { End::Aborted } else { End::Retry }
     }
 
     fn due(&self) -> Option<Instant> {
@@ -368,12 +354,7 @@ impl Drive {
             proxy.lock().unverified_moves += 1;
             self.handle.spawn(async move {
                 let master = Roles::is_master(address.clone()).await;
-                proxy.note(Happening::Role {
-                    group,
-                    address,
-                    asked,
-                    master,
-                });
+                proxy.note(Happening::Role { group, address, asked, master });
                 proxy.lock().unverified_moves -= 1;
             });
         }

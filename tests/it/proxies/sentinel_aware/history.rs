@@ -32,12 +32,7 @@ pub(crate) enum Happening {
     /// A server of the proxy has another address.
     Moved { group: String, from: String, to: String },
     /// What the instance said to ROLE right after a move to it.
-    Role {
-        group: String,
-        address: String,
-        asked: Instant,
-        master: bool,
-    },
+    Role { group: String, address: String, asked: Instant, master: bool },
     /// All instances were asked for their roles, and whether all said master.
     Asked(bool),
     /// Clients are served, or no longer.

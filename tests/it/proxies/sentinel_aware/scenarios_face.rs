@@ -16,12 +16,7 @@ fn the_port_for_old_proxies_serves_both_while_the_default_port_is_a_plain_sentin
     let mut cluster = Cluster::prepare(&world, 3);
     let ports: Vec<u16> = cluster.nodes.iter().map(|_| world.port()).collect();
     for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
-        node.add_words(&[
-            "--proxy-listen",
-            &format!("127.0.0.1:{port}"),
-            "--strict-sentinel",
-            "yes",
-        ]);
+        node.add_words(&["--proxy-listen", &format!("127.0.0.1:{port}"), "--strict-sentinel", "yes"]);
     }
     cluster.start_all();
     let mut stage = Stage::around(cluster);
@@ -29,10 +24,8 @@ fn the_port_for_old_proxies_serves_both_while_the_default_port_is_a_plain_sentin
     for name in NAMES {
         stage.add_group(&world, name, CALM_MS);
     }
-    let mut foreign = vec![
-        Foreign::start(&world, "mymaster", "127.0.0.1"),
-        Foreign::start(&world, "pool-shard10", "127.0.0.1"),
-    ];
+    let mut foreign =
+        vec![Foreign::start(&world, "mymaster", "127.0.0.1"), Foreign::start(&world, "pool-shard10", "127.0.0.1")];
     foreign.extend(on_ipv6(&world));
     for group in &foreign {
         group.monitor(&stage.cluster.nodes[0]);

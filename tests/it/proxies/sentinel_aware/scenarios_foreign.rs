@@ -19,24 +19,14 @@ pub(super) struct Foreign {
 
 impl Foreign {
     pub(super) fn start(world: &Lab, name: &'static str, host: &'static str) -> Self {
-        let bind = if host == "::1" {
-            "bind 127.0.0.1 ::1"
-        } else {
-            "bind 127.0.0.1"
-        };
+        let bind = if host == "::1" { "bind 127.0.0.1 ::1" } else { "bind 127.0.0.1" };
         let primary = Redis::start(world, &[bind]);
         let follow = format!("replicaof {host} {}", primary.port);
         let replica = Redis::start(world, &[bind, &follow]);
         wait_until("the foreign replica is in sync", SOON, || replica.follows(primary.port));
         primary.call(&["SET", "born", name]);
-        wait_until("it has the first key", SOON, || {
-            replica.call(&["GET", "born"]).text() == name
-        });
-        Self {
-            name,
-            host,
-            members: vec![primary, replica],
-        }
+        wait_until("it has the first key", SOON, || replica.call(&["GET", "born"]).text() == name);
+        Self { name, host, members: vec![primary, replica] }
     }
 
     pub(super) fn monitor(&self, node: &Node) {
@@ -123,22 +113,15 @@ fn a_group_that_is_removed_and_monitored_elsewhere_is_followed() {
     let settled = stage.connect_and_settle(SHORT_HEARTBEAT_MS);
     let elsewhere = Group::start(&world, "pool-shard1", 1);
     let leader = stage.cluster.leader();
-    assert!(
-        stage.cluster.nodes[leader]
-            .call(&["SENTINEL", "REMOVE", "pool-shard1"])
-            .is_ok()
-    );
+    assert!(stage.cluster.nodes[leader].call(&["SENTINEL", "REMOVE", "pool-shard1"]).is_ok());
     stage.cluster.monitor(&elsewhere, CALM_MS);
     stage.groups[0] = elsewhere;
     // Each is told on the connection that it has: BDRP's at once, NetEase's when its heartbeat asks for news.
     stage.wait_settled();
     stage.undisturbed(&stage.proxies, settled);
     // And BDRP's next connection says the same.
-    let (bdrp, netease): (Vec<Proxy>, Vec<Proxy>) = stage
-        .proxies
-        .iter()
-        .cloned()
-        .partition(|proxy| proxy.name.starts_with("BDRP"));
+    let (bdrp, netease): (Vec<Proxy>, Vec<Proxy>) =
+        stage.proxies.iter().cloned().partition(|proxy| proxy.name.starts_with("BDRP"));
     let cut = now();
     bdrp.iter().for_each(Proxy::cut);
     for proxy in &bdrp {

@@ -107,9 +107,7 @@ fn subscriptions_and_heartbeats_go_on_without_a_majority() {
         stage.cluster.nodes[*at].kill();
     }
     let node = &stage.cluster.nodes[survivor];
-    wait_until("the survivor has no leader", FAILOVER, || {
-        node.info("raft_leader").parse::<u64>().unwrap_or(0) == 0
-    });
+    wait_until("the survivor has no leader", FAILOVER, || node.info("raft_leader").parse::<u64>().unwrap_or(0) == 0);
     let alone = now();
     for proxy in &on_it {
         wait_many_beats(&stage, proxy, alone);
@@ -173,13 +171,7 @@ fn a_node_without_a_leader_lets_its_subscribers_go_only_when_it_sees_a_promotion
     });
     let listed = node.call(&["SENTINEL", "REPLICAS", "pool-one"]);
     let promoted = stage.groups[0].members[1].port.to_string();
-    assert!(
-        listed
-            .items()
-            .iter()
-            .all(|replica| replica.field("port") != Some(&promoted)),
-        "{listed}"
-    );
+    assert!(listed.items().iter().all(|replica| replica.field("port") != Some(&promoted)), "{listed}");
     let flags = node.call(&["SENTINEL", "MASTER", "pool-one"]);
     assert_eq!(flags.field("flags"), Some("master"));
     assert_eq!(node.primary_of("pool-two"), stage.groups[1].members[0].port);
@@ -206,30 +198,19 @@ fn a_promotion_by_hand_without_a_majority_serves_netease_and_clients_of_one_node
     });
 
     stage.groups[0].members[0].restart();
-    holds_for(
-        "the old primary has only restarted as a master",
-        Duration::from_secs(2),
-        || ask_first_that_greets(&stage, "pool-one") == promoted && proxy.ready(),
-    );
+    holds_for("the old primary has only restarted as a master", Duration::from_secs(2), || {
+        ask_first_that_greets(&stage, "pool-one") == promoted && proxy.ready()
+    });
     stage.groups[0].members[1].call(&["CONFIG", "REWRITE"]);
     stage.groups[0].members[1].kill();
     stage.groups[0].members[1].restart();
-    wait_until("no process is proven", FAILOVER, || {
-        ask_first_that_greets(&stage, "pool-one") == 0
-    });
-    assert_eq!(
-        ask_first_that_greets(&stage, "pool-two"),
-        stage.groups[1].members[0].port
-    );
+    wait_until("no process is proven", FAILOVER, || ask_first_that_greets(&stage, "pool-one") == 0);
+    assert_eq!(ask_first_that_greets(&stage, "pool-two"), stage.groups[1].members[0].port);
 }
 
 /// Looks up a primary as Lettuce does: it tries no other node once one has accepted its connection.
 fn ask_first_that_greets(stage: &Stage, group: &str) -> u16 {
-    let first = stage
-        .cluster
-        .nodes
-        .iter()
-        .find(|node| node.try_call(&["PING"]).is_some());
+    let first = stage.cluster.nodes.iter().find(|node| node.try_call(&["PING"]).is_some());
     first.unwrap().primary_of(group)
 }
 
@@ -248,9 +229,7 @@ fn a_drain_and_a_removal_name_the_subscribers_of_a_node_even_if_it_has_died_as_t
         let names = |proxy: &str| text.contains(&format!("{proxy} on 127.0.0.1 is subscribed to node {id}"));
         names("BDRP") && names("NetEase's proxy")
     };
-    wait_until("the drain names them", SOON, || {
-        names_both(&run(&["drain", "127.0.0.1", "--check", "--json"]))
-    });
+    wait_until("the drain names them", SOON, || names_both(&run(&["drain", "127.0.0.1", "--check", "--json"])));
     // The other nodes ask the leader every five seconds.
     stage.wait_beats(&stage.proxies[1], now(), 8);
     stage.cluster.nodes[leader].kill();
@@ -283,24 +262,14 @@ fn a_whole_cluster_that_starts_again_finds_its_proxies_where_it_left_them() {
     let before = stage.proxies[0].addresses();
     // The first is alone for a while, and not ready: proxies are answered, and none is told anything old or wrong.
     stage.cluster.nodes[0].start();
-    let refused = |what: &Happening| {
-        matches!(
-            what,
-            Happening::Closed {
-                cause: Cause::Loading,
-                ..
-            }
-        )
-    };
+    let refused = |what: &Happening| matches!(what, Happening::Closed { cause: Cause::Loading, .. });
     wait_for("a proxy is told that the node is not ready", FAILOVER, || {
         let told = |proxy: &Proxy| proxy.with_history(|history| history.count_since(settled, refused)) > 0;
         stage.proxies.iter().any(told).then_some(())
     });
-    holds_for(
-        "no proxy is moved",
-        Duration::from_millis(2 * SHORT_HEARTBEAT_MS),
-        || stage.proxies.iter().all(|proxy| proxy.addresses() == before),
-    );
+    holds_for("no proxy is moved", Duration::from_millis(2 * SHORT_HEARTBEAT_MS), || {
+        stage.proxies.iter().all(|proxy| proxy.addresses() == before)
+    });
     stage.judge(settled, &STARTING);
     for node in &mut stage.cluster.nodes[1..] {
         node.start();

@@ -29,15 +29,7 @@ fn proxies_that_meet_an_empty_cluster_serve_when_their_groups_are_monitored() {
     stage.groups = NAMES.iter().map(|name| Group::start(&world, name, 1)).collect();
     let started = now();
     stage.connect_all(SHORT_HEARTBEAT_MS);
-    let unknown = |what: &Happening| {
-        matches!(
-            what,
-            Happening::Closed {
-                cause: Cause::Unknown,
-                ..
-            }
-        )
-    };
+    let unknown = |what: &Happening| matches!(what, Happening::Closed { cause: Cause::Unknown, .. });
     for proxy in &stage.proxies {
         wait_until(&format!("{} has asked", proxy.name), FAILOVER, || {
             // BDRP is content with no group at all; NetEase asks again and again.
@@ -51,10 +43,7 @@ fn proxies_that_meet_an_empty_cluster_serve_when_their_groups_are_monitored() {
     // BDRP's file names the replicas: it is told on the connection that it has.
     let settled = stage.wait_settled();
     for proxy in stage.proxies.iter().step_by(2) {
-        assert_eq!(
-            proxy.history().interruption_since(started).map(|entry| &entry.what),
-            None
-        );
+        assert_eq!(proxy.history().interruption_since(started).map(|entry| &entry.what), None);
     }
     stage.judge(started, &[Cause::Unknown, Cause::Late]);
     stage.switch_each(&NAMES);

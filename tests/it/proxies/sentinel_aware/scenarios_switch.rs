@@ -21,10 +21,7 @@ fn a_killed_primary_is_replaced_under_connected_proxies() {
     let settled = stage.connect_and_settle(HEARTBEAT_MS);
     let switched = stage.kill_primary("pool-one");
     let lag = stage.everyone_follows(&switched);
-    eprintln!(
-        "the last of {} proxies followed {lag:?} after the first event",
-        stage.proxies.len()
-    );
+    eprintln!("the last of {} proxies followed {lag:?} after the first event", stage.proxies.len());
     stage.wait_settled();
     // The old primary comes back and is turned: no proxy notices.
     stage.groups[0].members[0].restart();
@@ -33,13 +30,7 @@ fn a_killed_primary_is_replaced_under_connected_proxies() {
     stage.undisturbed(&stage.proxies, settled);
     let moves = |what: &Happening| matches!(what, Happening::Moved { .. });
     for proxy in &stage.proxies {
-        assert_eq!(
-            proxy.history().count_since(settled, moves),
-            1,
-            "{}\n{}",
-            proxy.name,
-            proxy.history()
-        );
+        assert_eq!(proxy.history().count_since(settled, moves), 1, "{}\n{}", proxy.name, proxy.history());
     }
 }
 

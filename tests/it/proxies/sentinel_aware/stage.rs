@@ -116,11 +116,7 @@ impl Stage {
     /// BDRP's proxy on one port. Its file says of each group what the last member's address is.
     pub(crate) fn bdrp_at(&mut self, port: u16, retry_ms: u64) -> Proxy {
         let address = |group: &Group| format!("127.0.0.1:{}", group.members.last().unwrap().port);
-        let servers: Vec<(&str, String)> = self
-            .groups
-            .iter()
-            .map(|one| (one.name.as_str(), address(one)))
-            .collect();
+        let servers: Vec<(&str, String)> = self.groups.iter().map(|one| (one.name.as_str(), address(one))).collect();
         self.drive(Plan {
             name: format!("BDRP on {port}"),
             double: Box::new(Bdrp::new(&servers, retry_ms)),
@@ -217,8 +213,7 @@ impl Stage {
         let leader = self.cluster.leader();
         let node = &self.cluster.nodes[leader];
         wait_until(&format!("SENTINEL FAILOVER {group} is accepted"), FAILOVER, || {
-            node.try_call(&["SENTINEL", "FAILOVER", group])
-                .is_some_and(|answer| answer.is_ok())
+            node.try_call(&["SENTINEL", "FAILOVER", group]).is_some_and(|answer| answer.is_ok())
         });
         self.wait_switch(group, since)
     }
@@ -286,12 +281,7 @@ impl Stage {
             let moved_at =
                 || proxy.with_history(|history| history.moved_at(switched.since, &switched.group, &switched.to));
             while moved_at().is_none() {
-                assert!(
-                    now() < deadline,
-                    "{} did not follow {switched:?}\n{}",
-                    proxy.name,
-                    proxy.history()
-                );
+                assert!(now() < deadline, "{} did not follow {switched:?}\n{}", proxy.name, proxy.history());
                 std::thread::sleep(Duration::from_millis(2));
             }
             last = last.max(moved_at().unwrap().saturating_duration_since(switched.at));
@@ -330,13 +320,7 @@ impl Stage {
         let switches = self.switches();
         for proxy in &self.proxies {
             for entry in proxy.history().since(since) {
-                let Happening::Role {
-                    group,
-                    address,
-                    asked,
-                    master,
-                } = &entry.what
-                else {
+                let Happening::Role { group, address, asked, master } = &entry.what else {
                     continue;
                 };
                 let meanwhile = *asked - WITNESS..=entry.at + WITNESS;
@@ -356,10 +340,7 @@ impl Stage {
     /// The proxies that are connected to that node now.
     pub(crate) fn on_node(&self, at: usize) -> (Vec<Proxy>, Vec<Proxy>) {
         let port = self.ports[at];
-        self.proxies
-            .iter()
-            .cloned()
-            .partition(|proxy| proxy.port() == Some(port))
+        self.proxies.iter().cloned().partition(|proxy| proxy.port() == Some(port))
     }
 
     /// Hears the nodes that run now, also those that were started again.
@@ -389,9 +370,7 @@ impl Stage {
             };
             let port = node.primary_of(group);
             answer.field("flags") == Some("master")
-                && members
-                    .iter()
-                    .all(|one| one.follows(port) || (one.port == port && one.info("role") == "master"))
+                && members.iter().all(|one| one.follows(port) || (one.port == port && one.info("role") == "master"))
         });
         self.cluster.wait_healthy(&self.groups[at]);
     }
@@ -400,8 +379,6 @@ impl Stage {
     #[track_caller]
     pub(crate) fn wait_beats(&self, proxy: &Proxy, since: Instant, count: usize) {
         let beats = || proxy.with_history(|history| history.count_since(since, |what| *what == Happening::Beat));
-        wait_until(&format!("{count} heartbeats of {}", proxy.name), SOON, || {
-            beats() >= count
-        });
+        wait_until(&format!("{count} heartbeats of {}", proxy.name), SOON, || beats() >= count);
     }
 }

@@ -139,13 +139,8 @@ fn change_region(lab: &Lab, server: &Path) {
 
     regions.wait_equal();
     let keys = ["cart:1", "cart:2", "sum", "session", "other session", "ended", "cache"];
-    assert_eq!(
-        keys.map(|key| regions.get(NJ, key)),
-        ["new", "new", "2", "open", "open", "", "new"]
-    );
-    wait_until("the replaced writes are counted", SOON, || {
-        regions.row()["replaced"].as_u64() >= Some(2)
-    });
+    assert_eq!(keys.map(|key| regions.get(NJ, key)), ["new", "new", "2", "open", "open", "", "new"]);
+    wait_until("the replaced writes are counted", SOON, || regions.row()["replaced"].as_u64() >= Some(2));
     regions.expect(&["lost"], 0, "No lost writes");
 }
 
@@ -170,17 +165,13 @@ fn an_initial_sync_resumes_after_a_broken_connection_and_is_reported_if_it_start
     wait_until("the keeper is missed", FAILOVER, || !shows(&regions, "% done"));
     let resumed = logged("resuming initial sync");
     regions.keepers[NJ].process.as_mut().unwrap().thaw();
-    wait_until("it resumes again", FAILOVER, || {
-        logged("resuming initial sync") > resumed
-    });
+    wait_until("it resumes again", FAILOVER, || logged("resuming initial sync") > resumed);
     assert_eq!(logged("starting initial sync"), 1);
     assert!(!shows(&regions, "started over"));
 
     regions.keepers[NJ].kill();
     regions.keepers[NJ].restart();
-    wait_until("the second start is a problem", FAILOVER, || {
-        shows(&regions, "started over")
-    });
+    wait_until("the second start is a problem", FAILOVER, || shows(&regions, "started over"));
     regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
     wait_until("it ends", FAILOVER, || logged("initial sync complete") > 0);
     assert_eq!(regions.call(NJ, &["KEYS", "old:*"]).items().len(), KEYS);
@@ -247,9 +238,7 @@ fn a_region_that_is_empty_again_is_filled_and_never_copied_from() {
         regions.call(side, &["SET", key, "1"]);
     }
     regions.node.thaw();
-    wait_until("an operator is asked", FAILOVER, || {
-        regions.run(&["status"]).1.contains("--fill")
-    });
+    wait_until("an operator is asked", FAILOVER, || regions.run(&["status"]).1.contains("--fill"));
     assert_eq!([regions.get(BJ, "right"), regions.get(NJ, "wrong")], ["", ""]);
     regions.expect(&["joined", "carts", "--fill", "carts-bj", "--yes"], 0, "");
     assert_eq!(regions.wait_equal(), 1);
@@ -262,16 +251,10 @@ fn the_plan_names_what_cannot_be_joined() {
     let mut regions = Regions::start(&lab, Path::new("redis-server"), 1);
     let joined = regions.file(true);
     let refuses = |regions: &Regions, text: &str, why: &str| regions.expect(&["plan", &regions.save(text)], 1, why);
-    refuses(
-        &regions,
-        &joined.replacen("\"s1\"", "\"s2\"", 1),
-        "must have the same server names",
-    );
+    refuses(&regions, &joined.replacen("\"s1\"", "\"s2\"", 1), "must have the same server names");
     refuses(&regions, &joined.replace("\"carts-nj\"]", "\"carts-sh\"]"), "carts-sh");
-    let events = joined.replace(
-        "[pools.carts-bj]",
-        "[defaults.redis]\nnotify-keyspace-events = \"Ex\"\n[pools.carts-bj]",
-    );
+    let events =
+        joined.replace("[pools.carts-bj]", "[defaults.redis]\nnotify-keyspace-events = \"Ex\"\n[pools.carts-bj]");
     regions.expect(&["plan", &regions.save(&events)], 2, "Otherwise evicted keys");
     regions.expect(&["plan", &regions.save(&joined)], 2, "Joined pools are experimental");
     regions.call(BJ, &["SET", "k", "bj"]);
@@ -300,31 +283,17 @@ fn the_plan_names_what_cannot_be_joined() {
     regions.expect(&["history"], 0, "joined pool carts");
 
     regions.expect(
-        &[
-            "apply",
-            &regions.save(&regions.file(false)),
-            "--prune",
-            "1",
-            "--allow-revert",
-            "--yes",
-        ],
+        &["apply", &regions.save(&regions.file(false)), "--prune", "1", "--allow-revert", "--yes"],
         0,
         "keep their data",
     );
     regions.expect(&["joined"], 0, "No pools are joined");
     regions.keepers[NJ].kill();
     wait_until("the keeper is missed", FAILOVER, || {
-        regions
-            .run(&["apply", &regions.save(&joined), "--allow-revert", "--yes"])
-            .1
-            .contains("no keeper runs in nj")
+        regions.run(&["apply", &regions.save(&joined), "--allow-revert", "--yes"]).1.contains("no keeper runs in nj")
     });
     // It has not reported yet when `apply` begins.
     regions.keepers[NJ].restart();
     let file = regions.save(&joined);
-    regions.expect(
-        &["apply", &file, "--fill", "carts-nj", "--allow-revert", "--yes"],
-        0,
-        "",
-    );
+    regions.expect(&["apply", &file, "--fill", "carts-nj", "--allow-revert", "--yes"], 0, "");
 }

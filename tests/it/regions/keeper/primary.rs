@@ -27,20 +27,13 @@ impl Kept {
         let node = Node::alone(lab);
         node.apply_fleet(&fleet_of_two(primary.port, replica.port));
         let keeper = Keeper::start(lab, &node, EAST);
-        let kept = Self {
-            primary,
-            replica,
-            keeper,
-            node,
-        };
+        let kept = Self { primary, replica, keeper, node };
         kept.wait_for_keeper();
         kept
     }
 
     fn wait_for_keeper(&self) {
-        wait_until("the west gets its data through the keeper", FAILOVER, || {
-            self.follows(self.keeper.port)
-        });
+        wait_until("the west gets its data through the keeper", FAILOVER, || self.follows(self.keeper.port));
     }
 
     fn follows(&self, port: u16) -> bool {
@@ -72,19 +65,13 @@ fn a_primary_that_begins_to_count_its_replicas_loses_its_keeper() {
     for (option, value) in [("min-slaves-max-lag", "2"), ("min-slaves-to-write", "1")] {
         assert!(kept.primary.call(&["CONFIG", "SET", option, value]).is_ok());
     }
-    wait_until("the replica follows the primary itself", FAILOVER, || {
-        kept.follows(kept.primary.port)
-    });
+    wait_until("the replica follows the primary itself", FAILOVER, || kept.follows(kept.primary.port));
     assert!(kept.primary.call(&["SET", "k", "w"]).is_ok());
-    let output = cfgserver()
-        .args(["region", "--node", &format!("127.0.0.1:{}", kept.node.port)])
-        .output();
+    let output = cfgserver().args(["region", "--node", &format!("127.0.0.1:{}", kept.node.port)]).output();
     let (_, text) = shown(&output.unwrap());
     assert!(text.contains("orders has no keeper: min-replicas-to-write"), "{text}");
     kept.replica.kill();
-    wait_until("writes are refused without a replica", SOON, || {
-        kept.primary.call(&["SET", "k", "x"]).is_error()
-    });
+    wait_until("writes are refused without a replica", SOON, || kept.primary.call(&["SET", "k", "x"]).is_error());
 }
 
 #[test]
@@ -113,13 +100,9 @@ fn a_primary_stops_although_it_pings_its_replicas_during_the_shutdown() {
     let mut client = kept.primary.client().unwrap();
     assert!(client.call(&["SET", "k", "w"]).is_ok());
     client.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
-    wait_until("the shutdown has begun", SOON, || {
-        !kept.primary.info("shutdown_in_milliseconds").is_empty()
-    });
+    wait_until("the shutdown has begun", SOON, || !kept.primary.info("shutdown_in_milliseconds").is_empty());
     let offset = kept.primary.info("master_repl_offset");
-    wait_until("the primary has sent a PING", SOON, || {
-        kept.primary.info("master_repl_offset") != offset
-    });
+    wait_until("the primary has sent a PING", SOON, || kept.primary.info("master_repl_offset") != offset);
     keeper.thaw();
     wait_until("the primary has exited", SOON, || !kept.primary.is_running());
 }
@@ -135,12 +118,8 @@ fn a_copy_needs_no_file() {
     std::fs::remove_dir_all(&folder).unwrap();
     kept.replica.kill();
     kept.replica.restart_empty();
-    wait_until("the replica has its copy again", FAILOVER, || {
-        kept.replica.call(&["GET", "k"]).text() == "v"
-    });
+    wait_until("the replica has its copy again", FAILOVER, || kept.replica.call(&["GET", "k"]).text() == "v");
     kept.wait_for_keeper();
     assert!(kept.primary.call(&["SET", "k", "w"]).is_ok());
-    wait_until("it has the next write", SOON, || {
-        kept.replica.call(&["GET", "k"]).text() == "w"
-    });
+    wait_until("it has the next write", SOON, || kept.replica.call(&["GET", "k"]).text() == "w");
 }

@@ -92,9 +92,7 @@ fn nobody_and_strangers_on_the_other_side_end_with_1() {
     let from = format!("127.0.0.1:{}", redis.port);
     let found = said(&["--from", &from], nobody);
     assert!(
-        found.starts_with(&format!(
-            "cfgserver: the Sentinel at {from}: error reply: ERR unknown command"
-        )),
+        found.starts_with(&format!("cfgserver: the Sentinel at {from}: error reply: ERR unknown command")),
         "{found}"
     );
     let refused = cfgserver().args(["export", "--from", &from]).output().unwrap();
@@ -125,22 +123,9 @@ fn output_that_is_cut_off_is_an_error_and_a_reader_that_had_enough_is_none() {
     let node = Node::alone(&world);
     let place = format!("127.0.0.1:{}", node.port);
     let file = world.folder().join("n.yml");
-    std::fs::write(
-        &file,
-        "p:\n  listen: 127.0.0.1:1\n  redis: true\n  servers:\n   - 127.0.0.1:2:1 a\n",
-    )
-    .unwrap();
-    for line in [
-        "export",
-        "export --format toml",
-        "import --format toml FILE",
-        "status",
-        "--help",
-        "man --help",
-    ] {
-        let words = line
-            .split(' ')
-            .map(|word| if word == "FILE" { shown(&file) } else { word });
+    std::fs::write(&file, "p:\n  listen: 127.0.0.1:1\n  redis: true\n  servers:\n   - 127.0.0.1:2:1 a\n").unwrap();
+    for line in ["export", "export --format toml", "import --format toml FILE", "status", "--help", "man --help"] {
+        let words = line.split(' ').map(|word| if word == "FILE" { shown(&file) } else { word });
         let run = |to: std::process::Stdio| {
             let mut command = cfgserver();
             command.args(words.clone()).env("CFGSERVER_NODES", &place).stdout(to);
@@ -173,10 +158,7 @@ fn import_asks_the_nodes_of_every_command() {
         (&[], &[("CFGSERVER_NODES", nowhere), ("CFGSERVER_IMPORT_TO", reached)]),
     ] {
         let mut command = cfgserver();
-        command
-            .args(["import", "--mode", "observe"])
-            .args(words)
-            .envs(set.iter().copied());
+        command.args(["import", "--mode", "observe"]).args(words).envs(set.iter().copied());
         let shown = said(&command.output().unwrap());
         assert!(shown.contains(&format!(" at {place} ")), "{words:?} {set:?}: {shown}");
     }
@@ -196,11 +178,7 @@ fn passwords_come_from_files_or_the_environment_and_are_never_printed() {
     let node = Node::alone(&world);
     let from = format!("127.0.0.1:{}", sentinel.port);
     let locked = import(node.port, &["--from", &from]);
-    assert!(
-        text(&locked.stderr).contains("error reply: NOAUTH"),
-        "{}",
-        text(&locked.stderr)
-    );
+    assert!(text(&locked.stderr).contains("error reply: NOAUTH"), "{}", text(&locked.stderr));
     let secret = |name: &str, content: &str, mode: u32| {
         let path = world.folder().join(name);
         std::fs::write(&path, content).unwrap();
@@ -209,25 +187,14 @@ fn passwords_come_from_files_or_the_environment_and_are_never_printed() {
     };
     let open = secret("open", "hush-sentinel", 0o644);
     let refused = import(node.port, &["--from", &from, "--from-password-file", shown(&open)]);
-    assert!(
-        text(&refused.stderr).contains("from-password-file"),
-        "{}",
-        text(&refused.stderr)
-    );
+    assert!(text(&refused.stderr).contains("from-password-file"), "{}", text(&refused.stderr));
     let wrong = secret("wrong", "hush-wrong", 0o600);
     let refused = import(node.port, &["--from", &from, "--from-password-file", shown(&wrong)]);
     assert!(text(&refused.stderr).contains("WRONGPASS"), "{}", text(&refused.stderr));
 
     let of_instances = secret("instances", "hush-instance\n", 0o600);
     let mut command = cfgserver();
-    command.args([
-        "import",
-        "--from",
-        &from,
-        "--auth-pass-file",
-        shown(&of_instances),
-        "--apply",
-    ]);
+    command.args(["import", "--from", &from, "--auth-pass-file", shown(&of_instances), "--apply"]);
     command.env("CFGSERVER_IMPORT_FROM_PASSWORD", "hush-sentinel");
     command.env("CFGSERVER_IMPORT_TO", format!("127.0.0.1:{}", node.port));
     let done = said(&command.output().unwrap());
@@ -237,15 +204,9 @@ fn passwords_come_from_files_or_the_environment_and_are_never_printed() {
             && node.call(&["SENTINEL", "MASTER", "a"]).field("info-refresh") != Some("0")
     });
     let file = said(&import(node.port, &[shown(&sentinel.file), "--apply"]));
-    assert!(
-        file.contains("= a: nothing to do") && file.contains("cannot be compared"),
-        "{file}"
-    );
+    assert!(file.contains("= a: nothing to do") && file.contains("cannot be compared"), "{file}");
     let again = said(&import(node.port, &[shown(&sentinel.file), "--secrets", "--apply"]));
-    assert!(
-        again.contains("auth-pass ****** -> ******") && again.ends_with("Done.\n"),
-        "{again}"
-    );
+    assert!(again.contains("auth-pass ****** -> ******") && again.ends_with("Done.\n"), "{again}");
     let mut export = cfgserver();
     export.args(["export", "--users", "--from", &format!("127.0.0.1:{}", node.port)]);
     // The first import from the file has given the Sentinel's password to the node, and the second one has logged in with it.

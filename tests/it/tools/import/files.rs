@@ -34,10 +34,7 @@ fn monitor(world: &Lab, name: &str) -> String {
 
 fn groups(node: &Node) -> Vec<String> {
     let groups = node.call(&["CFG", "GROUPS"]);
-    let names = groups
-        .items()
-        .iter()
-        .map(|group| group.field("name").unwrap().to_owned());
+    let names = groups.items().iter().map(|group| group.field("name").unwrap().to_owned());
     names.collect()
 }
 
@@ -45,40 +42,23 @@ fn groups(node: &Node) -> Vec<String> {
 fn import_in(folder: &Path, node: &Node, words: &[&str]) -> Output {
     let mut command = cfgserver();
     command.current_dir(folder).arg("import").args(words);
-    command
-        .args(["--to", &format!("127.0.0.1:{}", node.port)])
-        .output()
-        .unwrap()
+    command.args(["--to", &format!("127.0.0.1:{}", node.port)]).output().unwrap()
 }
 
 #[test]
 fn included_files_are_found_from_the_folder_of_the_import() {
     let world = Lab::bare();
     let node = Node::alone(&world);
-    file(
-        &world,
-        "own.conf",
-        "\u{feff}include conf.d/*.conf\r\nsentinel failover-timeout a 7\r\n",
-    );
+    file(&world, "own.conf", "\u{feff}include conf.d/*.conf\r\nsentinel failover-timeout a 7\r\n");
     file(&world, "conf.d/a.conf", monitor(&world, "a"));
     file(&world, "conf.d/b.conf", monitor(&world, "b"));
     let done = said(&import_in(world.folder(), &node, &["own.conf", "--apply"]));
     assert!(done.ends_with("a: done\nb: done\nDone.\n"), "{done}");
-    assert_eq!(
-        node.call(&["SENTINEL", "MASTER", "a"]).field("failover-timeout"),
-        Some("7")
-    );
-    file(
-        &world,
-        "lost.conf",
-        "include none.conf\nsentinel failover-timeout a 7\n",
-    );
+    assert_eq!(node.call(&["SENTINEL", "MASTER", "a"]).field("failover-timeout"), Some("7"));
+    file(&world, "lost.conf", "include none.conf\nsentinel failover-timeout a 7\n");
     let refused = import_in(world.folder(), &node, &["lost.conf"]);
     let fault = text(&refused.stderr);
-    assert!(
-        fault.starts_with("cfgserver: lost.conf:1: include: cannot read none.conf: "),
-        "{fault}"
-    );
+    assert!(fault.starts_with("cfgserver: lost.conf:1: include: cannot read none.conf: "), "{fault}");
     assert_eq!((refused.status.code(), fault.lines().count()), (Some(1), 1), "{fault}");
 }
 
@@ -101,15 +81,9 @@ fn what_is_refused_can_be_left_out() {
     assert_eq!((refused.status.code(), fault.lines().count()), (Some(1), 2), "{fault}");
     assert!(groups(&node).is_empty());
     let done = said(&import(node.port, &[shown(&conf), "--apply", "--skip-refused"]));
-    assert!(
-        done.contains("Skipped: a-old, b\n") && done.ends_with("Done.\n"),
-        "{done}"
-    );
+    assert!(done.contains("Skipped: a-old, b\n") && done.ends_with("Done.\n"), "{done}");
     assert_eq!(groups(&node), ["a", "c"]);
-    let again = said(&import(
-        node.port,
-        &[shown(&conf), "--apply", "--without", "a-old", "--without", "b"],
-    ));
+    let again = said(&import(node.port, &[shown(&conf), "--apply", "--without", "a-old", "--without", "b"]));
     assert!(again.ends_with("There is nothing to do.\n"), "{again}");
 }
 
@@ -123,10 +97,7 @@ fn a_script_that_a_node_does_not_have_is_named_with_what_to_do() {
     let conf = file(&world, "sentinel.conf", lines);
     let refused = import(node.port, &[shown(&conf), "--apply"]);
     let fault = text(&refused.stderr);
-    assert!(
-        fault.contains(shown(&script)) && fault.contains("put the script on every node"),
-        "{fault}"
-    );
+    assert!(fault.contains(shown(&script)) && fault.contains("put the script on every node"), "{fault}");
     assert!(said(&import(node.port, &[shown(&conf), "--apply", "--without-scripts"])).ends_with("Done.\n"));
     file(&world, "tell", "#!/bin/sh\n");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -152,10 +123,7 @@ fn a_primary_that_speaks_tls_only_is_refused_before_anything_is_done() {
     let conf = file(&world, "sentinel.conf", lines);
     let refused = import(node.port, &[shown(&conf), "--apply"]);
     let fault = text(&refused.stderr);
-    assert!(
-        fault.starts_with("cfgserver: a: its primary accepts only TLS") && fault.lines().count() == 1,
-        "{fault}"
-    );
+    assert!(fault.starts_with("cfgserver: a: its primary accepts only TLS") && fault.lines().count() == 1, "{fault}");
     assert!(groups(&node).is_empty());
     let done = said(&import(node.port, &[shown(&conf), "--apply", "--skip-refused"]));
     assert!(done.ends_with("Skipped: a\nb: done\nDone.\n"), "{done}");
@@ -170,10 +138,7 @@ fn an_import_without_groups_says_why() {
     let node = Node::alone(&world);
     let conf = file(&world, "sentinel.conf", format!("# {}", monitor(&world, "a")));
     let nothing = said(&import(node.port, &[shown(&conf), "--apply"]));
-    assert!(
-        nothing.contains("has no groups: no line begins with 'sentinel monitor'"),
-        "{nothing}"
-    );
+    assert!(nothing.contains("has no groups: no line begins with 'sentinel monitor'"), "{nothing}");
     file(&world, "sentinel.conf", monitor(&world, "a"));
     let nothing = said(&import(node.port, &[shown(&conf), "--apply", "--group", "b"]));
     assert!(nothing.contains("exclude every group (1)"), "{nothing}");

@@ -12,10 +12,7 @@ fn ask(world: &mut TranscriptNode, words: &[&str]) -> Reply {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
     world.request(&Request(words.collect()));
     let mut bytes: BytesMut = world.take_output();
-    ReplyDecoder::new(ReplyLimits::PEER)
-        .decode(&mut bytes)
-        .unwrap()
-        .unwrap()
+    ReplyDecoder::new(ReplyLimits::PEER).decode(&mut bytes).unwrap().unwrap()
 }
 
 fn present(world: &mut TranscriptNode) -> ClusterState {
@@ -61,10 +58,7 @@ fn a_plan_that_was_carried_out_plans_nothing_in_either_mode() {
     let source = parse_conf(FILE.as_bytes()).unwrap();
     let mut world = world();
     for mode in [None, Some(GroupMode::Manage), Some(GroupMode::Observe)] {
-        let wish = ImportOptions {
-            mode,
-            ..ImportOptions::default()
-        };
+        let wish = ImportOptions { mode, ..ImportOptions::default() };
         let first = plan(&mut world, &source, &wish);
         assert!(!first.is_done());
         carry_out(&mut world, &first);
@@ -96,20 +90,14 @@ fn what_was_interrupted_is_completed_by_the_next_run() {
 fn a_group_that_moved_in_the_cluster_is_refused_and_replaced_when_asked() {
     let source = parse_conf(FILE.as_bytes()).unwrap();
     let mut world = world();
-    let managing = ImportOptions {
-        mode: Some(GroupMode::Manage),
-        ..ImportOptions::default()
-    };
+    let managing = ImportOptions { mode: Some(GroupMode::Manage), ..ImportOptions::default() };
     let first = plan(&mut world, &source, &managing);
     carry_out(&mut world, &first);
     world.change("replica sessions 10.0.2.2:6380");
     world.change("switch sessions 10.0.2.2:6380");
     let moved = plan(&mut world, &source, &ImportOptions::default());
     assert!(matches!(&moved.groups[1].change, ImportChange::Refused(why) if why.contains("a replica in the cluster")));
-    let wish = ImportOptions {
-        replace: true,
-        ..ImportOptions::default()
-    };
+    let wish = ImportOptions { replace: true, ..ImportOptions::default() };
     let replacing = plan(&mut world, &source, &wish);
     assert!(matches!(&replacing.groups[1].change, ImportChange::Monitor(new) if new.replaces.is_some()));
     carry_out(&mut world, &replacing);
@@ -158,11 +146,7 @@ fn any_file() -> impl Strategy<Value = String> {
         for (at, (name, quorum, down, syncs, user, password, six)) in (1..).zip(groups) {
             let quoted = |word: &str| format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""));
             let name = quoted(&format!("{name}{at}"));
-            let ip = if six {
-                format!("fd00::{at}")
-            } else {
-                format!("10.0.0.{at}")
-            };
+            let ip = if six { format!("fd00::{at}") } else { format!("10.0.0.{at}") };
             text.push_str(&format!("sentinel monitor {name} {ip} 6379 {quorum}\n"));
             if let Some(down) = down {
                 text.push_str(&format!("sentinel down-after-milliseconds {name} {down}\n"));

@@ -24,15 +24,9 @@ impl Sentinel {
         let mut command = Command::new("redis-server");
         command.arg(&file).arg("--sentinel");
         let process = Process::start(&mut command, &folder.join("log"));
-        let sentinel = Self {
-            port,
-            file,
-            process: Some(process),
-        };
+        let sentinel = Self { port, file, process: Some(process) };
         wait_until(&format!("the Sentinel {port} answers"), SOON, || {
-            Client::connect(port)
-                .and_then(|mut client| client.try_call(&["PING"]))
-                .is_ok()
+            Client::connect(port).and_then(|mut client| client.try_call(&["PING"])).is_ok()
         });
         sentinel
     }

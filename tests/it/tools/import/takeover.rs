@@ -49,12 +49,7 @@ impl Scene {
 
     /// What nodes say when they act.
     fn deeds(&self) -> usize {
-        let channels = [
-            "+try-failover",
-            "+convert-to-slave",
-            "+fix-slave-config",
-            "+slave-reconf-sent",
-        ];
+        let channels = ["+try-failover", "+convert-to-slave", "+fix-slave-config", "+slave-reconf-sent"];
         channels.iter().map(|channel| self.heard(channel)).sum()
     }
 
@@ -88,9 +83,7 @@ impl Scene {
     fn is_settled_after(&mut self, manager: Manager, deeds: usize, before: &[usize], old: u16) {
         let new = self.primary();
         let once: Vec<usize> = before.iter().map(|count| count + 1).collect();
-        wait_until("every subscriber of a node heard of it", SOON, || {
-            self.switches() == once
-        });
+        wait_until("every subscriber of a node heard of it", SOON, || self.switches() == once);
         let payload = format!("{NAME} 127.0.0.1 {old} 127.0.0.1 {new}");
         let told = |one: &Subscriber| one.count("+switch-master", &payload) >= 1;
         assert!(self.subscribers.iter().all(told), "{payload}");
@@ -122,10 +115,7 @@ impl Scene {
             let one = |subscriber: &Subscriber| subscriber.wait("+switch-master", payload, FAILOVER).at;
             all.iter().map(one).collect()
         };
-        let (first, last) = (
-            at(&self.theirs).into_iter().min(),
-            at(&self.subscribers).into_iter().max(),
-        );
+        let (first, last) = (at(&self.theirs).into_iter().min(), at(&self.subscribers).into_iter().max());
         if let (Some(first), Some(last)) = (first, last) {
             match last.checked_duration_since(first) {
                 Some(later) => eprintln!("{payload}: the last node {later:?} after the first Sentinel"),
@@ -175,11 +165,8 @@ impl Scene {
     }
 
     fn mode(&self) -> Vec<String> {
-        let master = |port: u16| {
-            cfgserver_test_support::Client::connect(port)
-                .unwrap()
-                .call(&["SENTINEL", "MASTER", NAME])
-        };
+        let master =
+            |port: u16| cfgserver_test_support::Client::connect(port).unwrap().call(&["SENTINEL", "MASTER", NAME]);
         let mode = |port| master(port).field("mode").unwrap_or_default().to_owned();
         self.cluster.nodes.iter().map(|node| mode(node.port)).collect()
     }
@@ -197,13 +184,7 @@ fn three_sentinels_are_replaced_without_an_outage_and_come_back() {
     let mut cluster = Cluster::start(&world, 3);
     let subscribers = cluster.subscribe();
     let to: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
-    let mut scene = Scene {
-        cluster,
-        group,
-        sentinels: Vec::new(),
-        subscribers,
-        theirs: Vec::new(),
-    };
+    let mut scene = Scene { cluster, group, sentinels: Vec::new(), subscribers, theirs: Vec::new() };
     scene.start_sentinels(&world, &lines);
 
     // 1. Shown, then done, in mode observe; from then on there is nothing to do, from the file and from the live ones.
@@ -243,19 +224,13 @@ fn three_sentinels_are_replaced_without_an_outage_and_come_back() {
     assert!(too_early.contains(&watched), "{too_early}");
     let refused = import(to[0], &["--mode", "manage", "--apply"]);
     let why = text(&refused.stderr);
-    assert!(
-        refused.status.code() == Some(1) && why.contains(&watched) && why.contains("--beside-sentinels"),
-        "{why}"
-    );
+    assert!(refused.status.code() == Some(1) && why.contains(&watched) && why.contains("--beside-sentinels"), "{why}");
     let by_hand = scene.cluster.nodes[1].call(&["SENTINEL", "SET", NAME, "mode", "manage"]);
     assert!(by_hand.text().contains(&watched), "{by_hand}");
     assert_eq!(scene.mode(), ["observe"; 3]);
     scene.stop_sentinels();
     let taken = said(&import(to[0], &["--mode", "manage", "--apply"]));
-    assert!(
-        taken.contains("mode observe -> manage") && taken.ends_with("Done.\n"),
-        "{taken}"
-    );
+    assert!(taken.contains("mode observe -> manage") && taken.ends_with("Done.\n"), "{taken}");
     assert!(!taken.contains(&watched), "they were just stopped: {taken}");
     assert!(said(&import(to[1], &["--mode", "manage", "--apply"])).ends_with("There is nothing to do.\n"));
     scene.replace(Manager::Nodes);

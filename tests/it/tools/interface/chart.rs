@@ -63,10 +63,7 @@ impl<'a> Helm<'a> {
             skip(&String::from_utf8_lossy(&output.stderr));
             return None;
         }
-        Some(Self {
-            program: String::from_utf8_lossy(&output.stdout).trim().into(),
-            folder: lab.folder(),
-        })
+        Some(Self { program: String::from_utf8_lossy(&output.stdout).trim().into(), folder: lab.folder() })
     }
 
     /// Renders the release `shop`, without the user's configuration of Helm and Kubernetes.
@@ -255,10 +252,7 @@ fn chart_values_and_object_names_stay_compatible() {
     let mut observed = Facts::default();
     add_defaults(&mut observed, "values", &helm.parse(&read("values.yaml"))[0]);
     let root = serde_json::from_str(&read("values.schema.json")).unwrap();
-    let schema = Schema {
-        root: &root,
-        pinned: &snapshots.pinned(),
-    };
+    let schema = Schema { root: &root, pinned: &snapshots.pinned() };
     schema.observe(&mut observed, "values", &[&root]);
 
     let mut render = |installation: &str, chart: &Path, prefix: &str, values: &[&str]| {
@@ -292,10 +286,7 @@ fn a_narrower_schema_is_a_break_and_a_wider_one_is_not() {
     let wider = json!({ "count": { "type": ["number", "null"] }, "mode": { "type": "string" }, "on": {}, "new": {} });
     assert!(pinned.breaks(&observe(wider, &pinned)).is_empty());
     let narrower = json!({ "count": { "allOf": [count, { "type": "string" }] }, "mode": { "enum": ["a"] } });
-    let expected = [
-        "values.count: type=integer is gone",
-        "values.mode: choice=\"b\" is gone",
-        "values.on: type=boolean is gone",
-    ];
+    let expected =
+        ["values.count: type=integer is gone", "values.mode: choice=\"b\" is gone", "values.on: type=boolean is gone"];
     assert_eq!(pinned.breaks(&observe(narrower, &pinned)), expected);
 }

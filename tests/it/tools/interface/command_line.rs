@@ -22,11 +22,7 @@ pub(super) struct Entry {
 impl Entry {
     /// The short and long forms of a flag, and its visible aliases.
     pub(super) fn flags(&self) -> Vec<&str> {
-        let words = self
-            .syntax
-            .split([' ', ','])
-            .chain(self.list("alias"))
-            .chain(self.list("aliases"));
+        let words = self.syntax.split([' ', ',']).chain(self.list("alias")).chain(self.list("aliases"));
         words.filter(|word| word.starts_with('-')).collect()
     }
 
@@ -37,24 +33,18 @@ impl Entry {
     }
 
     fn list(&self, label: &str) -> Vec<&str> {
-        self.annotation(label)
-            .into_iter()
-            .flat_map(|text| text.split(", "))
-            .collect()
+        self.annotation(label).into_iter().flat_map(|text| text.split(", ")).collect()
     }
 
     /// The default, unless it is prose or empty.
     fn default(&self) -> Option<&str> {
-        self.annotation("default")
-            .filter(|text| !text.contains(' ') && !["all", "any", "none", "\"\""].contains(text))
+        self.annotation("default").filter(|text| !text.contains(' ') && !["all", "any", "none", "\"\""].contains(text))
     }
 
     /// Whether the description gives this default in its own words.
     fn mentions_default(&self, value: &str) -> bool {
         let prose = self.description.split("[possible values").next().unwrap();
-        let mut words = prose
-            .split(' ')
-            .map(|word| word.trim_matches(|c| "()[],.;`".contains(c)));
+        let mut words = prose.split(' ').map(|word| word.trim_matches(|c| "()[],.;`".contains(c)));
         self.default().is_none() && words.any(|word| word == value)
     }
 }
@@ -63,11 +53,7 @@ impl Entry {
 pub(super) fn entries(help: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut has_flags = false;
-    for section in help
-        .split("\n\n")
-        .skip_while(|section| !section.starts_with("Usage:"))
-        .skip(1)
-    {
+    for section in help.split("\n\n").skip_while(|section| !section.starts_with("Usage:")).skip(1) {
         let lists_flags = section.lines().nth(1).is_some_and(|row| row.trim().starts_with('-'));
         if has_flags && !lists_flags {
             break;
@@ -78,10 +64,7 @@ pub(super) fn entries(help: &str) -> Vec<Entry> {
                 Some(continued) => continued.description += &format!(" {}", row.trim()),
                 None => {
                     let (syntax, description) = row.trim().split_once("  ").unwrap_or((row.trim(), ""));
-                    entries.push(Entry {
-                        syntax: syntax.to_owned(),
-                        description: description.to_owned(),
-                    });
+                    entries.push(Entry { syntax: syntax.to_owned(), description: description.to_owned() });
                 }
             }
         }
@@ -169,10 +152,7 @@ impl Survey<'_> {
         } else if let Some((_, rest)) = error.split_once("a value is required for '") {
             // This error of clap has the canonical name of the flag.
             let canonical = rest.split(' ').next().unwrap();
-            let unlisted = Entry {
-                syntax: rest.split('\'').next().unwrap().to_owned(),
-                description: String::new(),
-            };
+            let unlisted = Entry { syntax: rest.split('\'').next().unwrap().to_owned(), description: String::new() };
             let listed = entries.iter().find(|entry| entry.flags().contains(&canonical));
             self.flag(command, flag, listed.unwrap_or(&unlisted));
         }
@@ -191,11 +171,7 @@ fn subcommands_and_flags_stay_compatible() {
     let (lab, pinned) = (Lab::bare(), snapshots.pinned());
     let commands = pinned.items().filter(|item| pinned.has(item, "command"));
     let mut pending: BTreeSet<String> = commands.chain([PROGRAM]).map(str::to_owned).collect();
-    let mut survey = Survey {
-        sandbox: Sandbox::new(&lab),
-        pinned: &pinned,
-        observed: Facts::default(),
-    };
+    let mut survey = Survey { sandbox: Sandbox::new(&lab), pinned: &pinned, observed: Facts::default() };
     while let Some(command) = pending.pop_first() {
         pending.extend(survey.command(&command));
     }
@@ -206,15 +182,8 @@ fn subcommands_and_flags_stay_compatible() {
 fn a_hidden_alias_counts_and_a_similar_name_does_not() {
     let lab = Lab::bare();
     let pinned = Facts::parse("cfgserver status => --from-user=VALUE --json=VALUE --node-users=VALUE");
-    let mut survey = Survey {
-        sandbox: Sandbox::new(&lab),
-        pinned: &pinned,
-        observed: Facts::default(),
-    };
+    let mut survey = Survey { sandbox: Sandbox::new(&lab), pinned: &pinned, observed: Facts::default() };
     survey.command("cfgserver status");
-    let expected = [
-        "cfgserver status: --json=VALUE changed to --json",
-        "cfgserver status: --node-users=VALUE is gone",
-    ];
+    let expected = ["cfgserver status: --json=VALUE changed to --json", "cfgserver status: --node-users=VALUE is gone"];
     assert_eq!(pinned.breaks(&survey.observed), expected);
 }

@@ -52,10 +52,7 @@ fn key(setting: &str) -> &str {
 impl Format {
     fn run(&self, sandbox: &Sandbox, command: &str, sample: &str) -> Output {
         let own = sample.split("; ");
-        let base = self
-            .base
-            .split("; ")
-            .filter(|line| own.clone().all(|other| key(other) != key(line)));
+        let base = self.base.split("; ").filter(|line| own.clone().all(|other| key(other) != key(line)));
         sandbox.write("sample.toml", &Vec::from_iter(base.chain(own.clone())).join("\n"));
         sandbox.run(command)
     }
@@ -70,11 +67,7 @@ impl Format {
             let output = self.run(sandbox, self.command, sample);
             output.status.success() || output == baseline
         };
-        assert!(
-            !is_accepted("unknown = 1"),
-            "{}: an unknown key is not noticed: {baseline:?}",
-            self.name
-        );
+        assert!(!is_accepted("unknown = 1"), "{}: an unknown key is not noticed: {baseline:?}", self.name);
         for sample in self.samples.lines().filter(|sample| is_accepted(sample)) {
             observed.add(&format!("{} file: {sample}", self.name), "accepted");
         }
@@ -87,10 +80,7 @@ impl Format {
         let prefix = format!("{} default: ", self.name);
         let mut printed = Facts::default();
         let mut table = String::new();
-        for line in String::from_utf8_lossy(&baseline)
-            .lines()
-            .filter(|line| !line.starts_with('#'))
-        {
+        for line in String::from_utf8_lossy(&baseline).lines().filter(|line| !line.starts_with('#')) {
             if line.starts_with('[') {
                 table = format!("{}.", line.trim_matches(['[', ']']));
             } else if let Some((name, value)) = line.split_once(" = ") {
@@ -124,11 +114,7 @@ fn configuration_files_stay_compatible() {
     sandbox.reserve("other", "127.0.0.1");
     let authority = Authority::new();
     let (certificate, private_key) = authority.issue("node");
-    for (name, path) in [
-        ("ca.crt", authority.ca()),
-        ("tls.crt", certificate),
-        ("tls.key", private_key),
-    ] {
+    for (name, path) in [("ca.crt", authority.ca()), ("tls.crt", certificate), ("tls.key", private_key)] {
         sandbox.write(name, &std::fs::read_to_string(path).unwrap());
     }
     sandbox.write("secret", &"new".repeat(16));
@@ -152,14 +138,7 @@ fn group_and_cluster_settings_stay_compatible() {
         return;
     };
     let lab = Lab::bare();
-    let mut node = Node::new(
-        &lab,
-        NodeOptions {
-            id: 1,
-            port: lab.port(),
-            words: Vec::new(),
-        },
-    );
+    let mut node = Node::new(&lab, NodeOptions { id: 1, port: lab.port(), words: Vec::new() });
     node.add_words(&["--deny-scripts-reconfig", "no"]);
     node.start();
     node.wait_ready();

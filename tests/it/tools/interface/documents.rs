@@ -9,9 +9,7 @@ use super::facts::{ANY_TYPE, Facts};
 /// JSON fields whose values are keywords that scripts match on.
 const KEYWORD_FIELDS: [&str; 3] = ["health", "kind", "code"];
 /// Labels whose values are keywords that queries match on.
-const KEYWORD_LABELS: [&str; 9] = [
-    "health", "kind", "mode", "of", "phase", "reason", "result", "state", "what",
-];
+const KEYWORD_LABELS: [&str; 9] = ["health", "kind", "mode", "of", "phase", "reason", "result", "state", "what"];
 
 /// Adds one item per object path, such as `SOURCE | $.pools[]`, with a `name:type` property per field.
 pub(super) fn add_json(facts: &mut Facts, source: &str, text: &str) {
@@ -37,9 +35,7 @@ fn add_value(facts: &mut Facts, parent: &str, field: &str, path: &str, value: &V
         }
         Value::Array(elements) => {
             let (field, path) = (format!("{field}[]"), format!("{path}[]"));
-            elements
-                .iter()
-                .for_each(|element| add_value(facts, parent, &field, &path, element));
+            elements.iter().for_each(|element| add_value(facts, parent, &field, &path, element));
             "array"
         }
         Value::Object(fields) => {
@@ -57,9 +53,7 @@ fn add_value(facts: &mut Facts, parent: &str, field: &str, path: &str, value: &V
 
 /// Adds one item per metric, with its type and labels.
 pub(super) fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
-    let types = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let types: BTreeMap<&str, &str> = types.collect();
     for (name, kind) in &types {
         facts.add(&format!("{source} | {name}"), &format!("type={kind}"));
@@ -82,16 +76,8 @@ pub(super) fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
 #[test]
 fn schemas_have_names_types_and_keywords_but_no_data() {
     let mut facts = Facts::default();
-    add_json(
-        &mut facts,
-        "a",
-        r#"[{"kind": "down", "text": "prose", "by": null, "lag": {"10.0.0.1:1": 5}}]"#,
-    );
-    add_metrics(
-        &mut facts,
-        "b",
-        "# HELP up prose\n# TYPE up gauge\nup{group=\"g\",state=\"ok\"} 1\n",
-    );
+    add_json(&mut facts, "a", r#"[{"kind": "down", "text": "prose", "by": null, "lag": {"10.0.0.1:1": 5}}]"#);
+    add_metrics(&mut facts, "b", "# HELP up prose\n# TYPE up gauge\nup{group=\"g\",state=\"ok\"} 1\n");
     let expected = "\
 a => $:array $[]:object single-document
 a | $[] => by:any kind:string kind=down lag:object text:string

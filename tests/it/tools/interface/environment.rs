@@ -15,27 +15,12 @@ const PROBES: &[(&str, &[&str])] = &[
     ("agent check --config unknown", &["AGENT_LOG_FORMAT", "AGENT_LOG_LEVEL"]),
     ("plan unknown", &["NODES"]),
     ("group list --node {closed}", &["CLIENT_CONFIG"]),
-    (
-        "status --node {locked}",
-        &["NODES_PASSWORD", "NODES_PASSWORD_FILE", "NODES_USER"],
-    ),
+    ("status --node {locked}", &["NODES_PASSWORD", "NODES_PASSWORD_FILE", "NODES_USER"]),
     ("import unknown", &["IMPORT_TO", "NODES"]),
-    (
-        "import sentinel.conf --to {node}",
-        &["IMPORT_AUTH_PASS", "IMPORT_AUTH_PASS_FILE", "IMPORT_AUTH_USER"],
-    ),
-    (
-        "import --mode observe --to {locked}",
-        &["IMPORT_TO_PASSWORD", "IMPORT_TO_PASSWORD_FILE", "IMPORT_TO_USER"],
-    ),
-    (
-        "import --from {locked} --to {node}",
-        &["IMPORT_FROM_PASSWORD", "IMPORT_FROM_PASSWORD_FILE"],
-    ),
-    (
-        "import --from {locked} --from-password-file password --to {node}",
-        &["IMPORT_FROM_USER"],
-    ),
+    ("import sentinel.conf --to {node}", &["IMPORT_AUTH_PASS", "IMPORT_AUTH_PASS_FILE", "IMPORT_AUTH_USER"]),
+    ("import --mode observe --to {locked}", &["IMPORT_TO_PASSWORD", "IMPORT_TO_PASSWORD_FILE", "IMPORT_TO_USER"]),
+    ("import --from {locked} --to {node}", &["IMPORT_FROM_PASSWORD", "IMPORT_FROM_PASSWORD_FILE"]),
+    ("import --from {locked} --from-password-file password --to {node}", &["IMPORT_FROM_USER"]),
     (
         "run g --name 127.0.0.1 --auth-user user --node {closed} --node-password-file unknown -- redis-server",
         &["RUN_AUTH_PASS", "RUN_AUTH_PASS_FILE"],
@@ -69,9 +54,7 @@ fn accepts_initial_password(sandbox: &Sandbox) -> bool {
         (needs_password || !reply.is_error()).then_some(needs_password)
     });
     if needs_password {
-        wait_until("the password is accepted", SOON, || {
-            call(&["AUTH", PASSWORD]).unwrap().is_ok()
-        });
+        wait_until("the password is accepted", SOON, || call(&["AUTH", PASSWORD]).unwrap().is_ok());
     }
     needs_password
 }
@@ -100,18 +83,10 @@ fn environment_variables_stay_compatible() {
     }
 
     let (pinned, entries) = (snapshots.pinned(), entries(&shown(&sandbox.run("serve -h")).1));
-    let flags = entries
-        .iter()
-        .flat_map(|entry| entry.flags())
-        .filter_map(|flag| flag.strip_prefix("--"));
+    let flags = entries.iter().flat_map(|entry| entry.flags()).filter_map(|flag| flag.strip_prefix("--"));
     let released = pinned.items().filter(|item| pinned.has(item, "read-by=check-config"));
     let names = flags.chain(released.filter_map(|item| item.strip_prefix("CFGSERVER_")));
     let names: BTreeSet<String> = names.map(|name| name.to_uppercase().replace('-', "_")).collect();
-    probe(
-        &sandbox,
-        &mut observed,
-        "check-config",
-        &Vec::from_iter(names.iter().map(String::as_str)),
-    );
+    probe(&sandbox, &mut observed, "check-config", &Vec::from_iter(names.iter().map(String::as_str)));
     snapshots.verify(&observed);
 }

@@ -15,19 +15,14 @@ impl Facts {
     pub(super) fn parse(text: &str) -> Self {
         let mut facts = Self::default();
         for line in text.lines() {
-            let (item, properties) = line
-                .rsplit_once(SEPARATOR)
-                .unwrap_or_else(|| panic!("malformed line: {line}"));
+            let (item, properties) = line.rsplit_once(SEPARATOR).unwrap_or_else(|| panic!("malformed line: {line}"));
             properties.split(' ').for_each(|property| facts.add(item, property));
         }
         facts
     }
 
     pub(super) fn add(&mut self, item: &str, property: &str) {
-        assert!(
-            !property.contains(char::is_whitespace),
-            "{item}: whitespace in {property:?}"
-        );
+        assert!(!property.contains(char::is_whitespace), "{item}: whitespace in {property:?}");
         self.0.entry(item.to_owned()).or_default().insert(property.to_owned());
     }
 
@@ -56,14 +51,12 @@ impl Facts {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.items()
-            .flat_map(|item| self.properties(item).map(move |property| (item, property)))
+        self.items().flat_map(|item| self.properties(item).map(move |property| (item, property)))
     }
 
     pub(super) fn has(&self, item: &str, property: &str) -> bool {
         let untyped = property.strip_suffix(ANY_TYPE).filter(|field| field.ends_with(':'));
-        self.properties(item)
-            .any(|found| found == property || untyped.is_some_and(|field| found.starts_with(field)))
+        self.properties(item).any(|found| found == property || untyped.is_some_and(|field| found.starts_with(field)))
     }
 
     pub(super) fn filter(&self, keep: impl Fn(&str, &str) -> bool) -> Self {
@@ -77,14 +70,8 @@ impl Facts {
     /// The item `source`, and its parts, which are named `SOURCE | PART`.
     pub(super) fn of_source(&self, source: &str) -> Self {
         let prefix = format!("{source} | ");
-        let own = self
-            .0
-            .iter()
-            .filter(|(item, _)| *item == source || item.starts_with(&prefix));
-        Self(
-            own.map(|(item, properties)| (item.clone(), properties.clone()))
-                .collect(),
-        )
+        let own = self.0.iter().filter(|(item, _)| *item == source || item.starts_with(&prefix));
+        Self(own.map(|(item, properties)| (item.clone(), properties.clone())).collect())
     }
 
     /// Describes each of these facts that `observed` lacks.
@@ -96,10 +83,7 @@ impl Facts {
                 None => format!("{item}: {property} is gone"),
             }
         };
-        self.iter()
-            .filter(|(item, property)| !observed.has(item, property))
-            .map(describe)
-            .collect()
+        self.iter().filter(|(item, property)| !observed.has(item, property)).map(describe).collect()
     }
 }
 

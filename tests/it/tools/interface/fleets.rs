@@ -27,10 +27,7 @@ fn start_agent(session: &mut Session) -> Daemon {
     let sandbox = &mut session.sandbox;
     sandbox.reserve("proxy", "127.0.0.1");
     sandbox.reserve("stats", "127.0.0.1");
-    sandbox.write(
-        "proxy.yml",
-        "shop:\n  listen: {proxy}\n  redis: true\n  servers:\n   - {a1}:1 a\n",
-    );
+    sandbox.write("proxy.yml", "shop:\n  listen: {proxy}\n  redis: true\n  servers:\n   - {a1}:1 a\n");
     sandbox.write(
         "agent.toml",
         "nodes = ['{node}']
@@ -45,9 +42,7 @@ fn start_agent(session: &mut Session) -> Daemon {
 
 fn start_keeper(session: &mut Session, host: &str) -> Daemon {
     let port = session.sandbox.lab.port();
-    session.spawn(&format!(
-        "keeper --listen {host}:{port} --dir keeper-{port} --node {{node}}"
-    ))
+    session.spawn(&format!("keeper --listen {host}:{port} --dir keeper-{port} --node {{node}}"))
 }
 
 #[test]
@@ -57,9 +52,7 @@ fn exit_codes_without_a_fleet_stay_compatible() {
         return;
     };
     session.sandbox.write("fleet.toml", ZONES);
-    session
-        .sandbox
-        .write("sentinel.conf", "sentinel monitor a 127.0.0.1 {closed-port} 1\n");
+    session.sandbox.write("sentinel.conf", "sentinel monitor a 127.0.0.1 {closed-port} 1\n");
     session.run(
         "usage",
         &[
@@ -167,25 +160,15 @@ fn import_and_agent_stay_compatible() {
         return;
     };
     let _instances = session.pair("a", [EAST, WEST]);
-    session
-        .sandbox
-        .write("sentinel.conf", "sentinel monitor shop-a 127.0.0.2 {a1-port} 1\n");
+    session.sandbox.write("sentinel.conf", "sentinel monitor shop-a 127.0.0.2 {a1-port} 1\n");
     session.run(
         "new",
-        &[
-            "import sentinel.conf --to {node}",
-            "import sentinel.conf --apply --to {node}",
-            "export --from {node}",
-        ],
+        &["import sentinel.conf --to {node}", "import sentinel.conf --apply --to {node}", "export --from {node}"],
     );
     let agent = start_agent(&mut session);
     session.watch(
         "running",
-        &[
-            "agent status --json --config agent.toml",
-            "agent check --config agent.toml",
-            "READ hook.json",
-        ],
+        &["agent status --json --config agent.toml", "agent check --config agent.toml", "READ hook.json"],
     );
     drop(agent);
     session.run("stopped", &["agent status --config agent.toml"]);
@@ -237,23 +220,11 @@ fn pools_stay_compatible() {
             "GET /v1/history/shop-a",
         ],
     );
-    session
-        .sandbox
-        .write("other.toml", &format!("{ZONES}{SHOP}cluster = '00000000'"));
+    session.sandbox.write("other.toml", &format!("{ZONES}{SHOP}cluster = '00000000'"));
     session.run("wrong cluster", &["plan other.toml --json", "apply other.toml --yes"]);
-    assert!(
-        replica
-            .call(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"])
-            .is_ok()
-    );
-    session.sandbox.write(
-        "settings.toml",
-        &format!("{ZONES}{SHOP}defaults.redis.maxmemory-policy = 'noeviction'"),
-    );
-    session.watch(
-        "drift",
-        &["config maxmemory-policy --json", "plan settings.toml --json"],
-    );
+    assert!(replica.call(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]).is_ok());
+    session.sandbox.write("settings.toml", &format!("{ZONES}{SHOP}defaults.redis.maxmemory-policy = 'noeviction'"));
+    session.watch("drift", &["config maxmemory-policy --json", "plan settings.toml --json"]);
     session.run("drift", &["apply settings.toml --yes --json"]);
     session.finish();
 }
@@ -267,11 +238,7 @@ fn maintenance_stays_compatible() {
     let instances = ["a", "b"].map(|name| session.pair(name, [EAST, WEST]));
     // A backlog that does not outlast a reboot is the blocker `full-copies` in every release.
     for redis in instances.iter().flatten() {
-        assert!(
-            redis
-                .call(&["CONFIG", "SET", "save", "3600 1", "repl-backlog-ttl", "200"])
-                .is_ok()
-        );
+        assert!(redis.call(&["CONFIG", "SET", "save", "3600 1", "repl-backlog-ttl", "200"]).is_ok());
     }
     let _spare = session.redis("spare", WEST, "");
     let fleet = |more| format!("{ZONES}{SHOP}groups.b.instances = ['{{b1}}', '{{b2}}'{more}]");
@@ -289,10 +256,7 @@ fn maintenance_stays_compatible() {
         ],
     );
     session.watch("no terminal", &["drain 127.0.0.2 --for 1h --full-copies", "balance"]);
-    session.run(
-        "unbalanced",
-        &["drain 127.0.0.2 --for 1h --full-copies --yes --reason test"],
-    );
+    session.run("unbalanced", &["drain 127.0.0.2 --for 1h --full-copies --yes --reason test"]);
     session.watch("drained", &["changes --json", "status --json", "history b --json"]);
     // Without a successor there is no backlog to judge, but settings that cannot be read are that blocker too.
     let permit = |rule| assert!(instances[0][1].call(&["ACL", "SETUSER", "default", rule]).is_ok());
@@ -301,21 +265,9 @@ fn maintenance_stays_compatible() {
     permit("+config|get");
     session.run(
         "drained",
-        &[
-            "undrain 127.0.0.2 --forget",
-            "changes pause --for 1h",
-            "apply grown.toml --yes --no-wait --json",
-        ],
+        &["undrain 127.0.0.2 --forget", "changes pause --for 1h", "apply grown.toml --yes --no-wait --json"],
     );
-    session.watch(
-        "paused",
-        &[
-            "changes --json",
-            "status --json",
-            "GET /v1/changes",
-            "GET /v1/changes/b",
-        ],
-    );
+    session.watch("paused", &["changes --json", "status --json", "GET /v1/changes", "GET /v1/changes/b"]);
     session.run("paused", &["changes cancel b"]);
     session.finish();
 }
@@ -332,17 +284,10 @@ fn outages_stay_compatible() {
     wait_for_replica(&session);
     primary.freeze();
     session.call("SENTINEL SET shop-a down-after-milliseconds 1000");
-    wait_until("the replica is promoted", FAILOVER, || {
-        session.node.primary_of("shop-a") == replica.port
-    });
+    wait_until("the replica is promoted", FAILOVER, || session.node.primary_of("shop-a") == replica.port);
     session.watch(
         "degraded",
-        &[
-            "GET /v1/groups/one-copy",
-            "status --json",
-            "status shop-a --json",
-            "history shop-a --json",
-        ],
+        &["GET /v1/groups/one-copy", "status --json", "status shop-a --json", "history shop-a --json"],
     );
     session.run("degraded", &["failover shop-a"]);
     session.call("SENTINEL SET shop-a down-after-milliseconds 30000");
@@ -352,15 +297,7 @@ fn outages_stay_compatible() {
     assert!(primary.call(&["SET", "lost", "value"]).is_ok());
     session.node.thaw();
     wait_until("the old primary is demoted", FAILOVER, || primary.follows(replica.port));
-    session.watch(
-        "lost writes",
-        &[
-            "lost --json",
-            "lost shop-a --json",
-            "history shop-a --json",
-            "GET /metrics",
-        ],
-    );
+    session.watch("lost writes", &["lost --json", "lost shop-a --json", "history shop-a --json", "GET /metrics"]);
     session.finish();
 }
 
@@ -371,10 +308,7 @@ fn regions_stay_compatible() {
         return;
     };
     let [mut primary, _replica] = session.pair("a", [EAST, WEST]);
-    session.sandbox.write(
-        "fleet.toml",
-        &format!("{ZONES}{REGIONS}{SHOP}defaults.failover-region = 'same'"),
-    );
+    session.sandbox.write("fleet.toml", &format!("{ZONES}{REGIONS}{SHOP}defaults.failover-region = 'same'"));
     session.run("new", &["changes resume", "apply fleet.toml --yes"]);
     wait_for_replica(&session);
     let _keeper = start_keeper(&mut session, EAST);
@@ -394,14 +328,8 @@ fn regions_stay_compatible() {
     session.watch("no terminal", &["region switch west"]);
     primary.kill();
     session.call("SENTINEL SET shop-a down-after-milliseconds 1000");
-    session.watch(
-        "region down",
-        &[
-            "GET /v1/groups/no-primary",
-            "region --json",
-            "region takeover west --check --json",
-        ],
-    );
+    session
+        .watch("region down", &["GET /v1/groups/no-primary", "region --json", "region takeover west --check --json"]);
     session.watch("no terminal", &["region takeover west"]);
     session.run("region down", &["region takeover west --lost east"]);
     session.finish();
@@ -417,9 +345,7 @@ fn joined_pools_stay_compatible() {
     let pool = |name| format!("pools.{name}.servers = [{{ name = 'a', instances = ['{{{name}}}'] }}]\n");
     let fleet = format!("{ZONES}{REGIONS}{}{}", pool("e"), pool("w"));
     session.sandbox.write("fleet.toml", &fleet);
-    session
-        .sandbox
-        .write("joined.toml", &format!("{fleet}joined.carts.pools = ['e', 'w']"));
+    session.sandbox.write("joined.toml", &format!("{fleet}joined.carts.pools = ['e', 'w']"));
     session.run("new", &["apply fleet.toml --yes"]);
     let _keepers = [EAST, WEST].map(|host| start_keeper(&mut session, host));
     session.watch("separate", &["plan joined.toml --json"]);
@@ -484,10 +410,7 @@ fn init_and_the_commands_for_nodes_and_users_stay_compatible() {
     };
     session.sandbox.reserve("second", "127.0.0.1");
     session.run("usage", &["init", "node add", "user add shop"]);
-    session.run(
-        "unreachable",
-        &["node list --node {closed}", "user list --node {closed}"],
-    );
+    session.run("unreachable", &["node list --node {closed}", "user list --node {closed}"]);
     session.run(
         "new",
         &[
@@ -521,10 +444,7 @@ fn init_and_the_commands_for_nodes_and_users_stay_compatible() {
         ],
     );
     session.run("no terminal", &["node remove 2", "node replace 2", "user remove shop"]);
-    session.run(
-        "two nodes",
-        &["user remove shop --yes --json", "node remove 2 --yes --json"],
-    );
+    session.run("two nodes", &["user remove shop --yes --json", "node remove 2 --yes --json"]);
     session.finish();
 }
 
@@ -538,14 +458,7 @@ fn the_commands_for_groups_and_confirmed_writes_stay_compatible() {
     let _spare = session.redis("spare", WEST, "");
     session.run("usage", &["group add shop-a", "group set shop-a", "replica add shop-a"]);
     session.run("unreachable", &["group list --node {closed}"]);
-    session.run(
-        "refused",
-        &[
-            "group show unknown",
-            "group remove unknown --yes",
-            "replica add unknown {spare}",
-        ],
-    );
+    session.run("refused", &["group show unknown", "group remove unknown --yes", "replica add unknown {spare}"]);
     session.run(
         "new",
         &[
@@ -583,10 +496,7 @@ fn the_commands_for_groups_and_confirmed_writes_stay_compatible() {
     );
     session.call("SENTINEL MONITOR other 127.0.0.1 {closed-port} 1");
     session.run("no terminal", &["group remove other"]);
-    session.run(
-        "confirmed writes",
-        &["group remove shop-a --yes", "group remove other --yes --json"],
-    );
+    session.run("confirmed writes", &["group remove shop-a --yes", "group remove other --yes --json"]);
     session.finish();
 }
 
@@ -597,10 +507,7 @@ fn the_checks_of_instances_and_the_protection_from_local_accounts_stay_compatibl
         return;
     };
     let _instances = session.pair("a", [EAST, WEST]);
-    session.run(
-        "new",
-        &["maintenance resume", "group add shop-a {a1} --quorum 1 --json"],
-    );
+    session.run("new", &["maintenance resume", "group add shop-a {a1} --quorum 1 --json"]);
     wait_for_replica(&session);
     session.run(
         "healthy",
@@ -626,11 +533,7 @@ fn start_redis_cluster(session: &mut Session) -> [Redis; 3] {
             (session.redis(name, host, &options), bus)
         });
     assert!(primary.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).is_ok());
-    assert!(
-        replica
-            .call(&["CLUSTER", "MEET", EAST, &primary.port.to_string(), &bus])
-            .is_ok()
-    );
+    assert!(replica.call(&["CLUSTER", "MEET", EAST, &primary.port.to_string(), &bus]).is_ok());
     let id = primary.call(&["CLUSTER", "MYID"]);
     wait_until("the replica knows the primary", FAILOVER, || {
         replica.call(&["CLUSTER", "REPLICATE", id.text()]).is_ok()
@@ -653,11 +556,7 @@ fn redis_clusters_stay_compatible() {
     session.sandbox.write("fleet.toml", &fleet);
     session.run(
         "new",
-        &[
-            "changes resume",
-            "import --redis-cluster {primary} --to {node}",
-            "apply fleet.toml --yes --json",
-        ],
+        &["changes resume", "import --redis-cluster {primary} --to {node}", "apply fleet.toml --yes --json"],
     );
     session.watch(
         "healthy",

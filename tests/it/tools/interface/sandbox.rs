@@ -12,18 +12,14 @@ pub(super) struct Sandbox<'a> {
 impl<'a> Sandbox<'a> {
     /// Defines `{closed}`, a reserved address without a listener.
     pub(super) fn new(lab: &'a Lab) -> Self {
-        let mut sandbox = Self {
-            lab,
-            placeholders: Vec::new(),
-        };
+        let mut sandbox = Self { lab, placeholders: Vec::new() };
         sandbox.reserve("closed", "127.0.0.1");
         sandbox
     }
 
     /// Defines `{NAME}` as an address, and `{NAME-port}` as its port.
     pub(super) fn define(&mut self, name: &str, host: &str, port: u16) {
-        self.placeholders
-            .push((format!("{{{name}}}"), format!("{host}:{port}")));
+        self.placeholders.push((format!("{{{name}}}"), format!("{host}:{port}")));
         self.placeholders.push((format!("{{{name}-port}}"), port.to_string()));
     }
 
@@ -33,9 +29,7 @@ impl<'a> Sandbox<'a> {
     }
 
     pub(super) fn expand(&self, text: &str) -> String {
-        self.placeholders
-            .iter()
-            .fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
+        self.placeholders.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
     }
 
     /// Writes a file that only its owner can read.

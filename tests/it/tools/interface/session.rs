@@ -52,14 +52,7 @@ impl<'a> Session<'a> {
     pub(super) fn start(lab: &'a Lab, part: &str, since: &str) -> Option<Self> {
         let snapshots = Snapshots::load(part, since)?;
         let mut sandbox = Sandbox::new(lab);
-        let mut node = Node::new(
-            lab,
-            NodeOptions {
-                id: 1,
-                port: lab.port(),
-                words: Vec::new(),
-            },
-        );
+        let mut node = Node::new(lab, NodeOptions { id: 1, port: lab.port(), words: Vec::new() });
         sandbox.define("node", "127.0.0.1", node.port);
         sandbox.reserve("http", "127.0.0.1");
         node.add_words(&["--log-level", "info", "--info-every-ms", "200"]);
@@ -97,11 +90,7 @@ impl<'a> Session<'a> {
     pub(super) fn pair(&mut self, name: &str, hosts: [&str; 2]) -> [Redis; 2] {
         let primary = self.redis(&format!("{name}1"), hosts[0], "");
         assert!(primary.call(&["SET", "key", "value"]).is_ok());
-        let replica = self.redis(
-            &format!("{name}2"),
-            hosts[1],
-            &format!("replicaof {} {}", hosts[0], primary.port),
-        );
+        let replica = self.redis(&format!("{name}2"), hosts[1], &format!("replicaof {} {}", hosts[0], primary.port));
         wait_until("the replica is in sync", SOON, || replica.follows(primary.port));
         [primary, replica]
     }
@@ -130,27 +119,21 @@ impl<'a> Session<'a> {
     pub(super) fn watch(&mut self, stage: &str, probes: &[&str]) {
         let probes = self.applicable(stage, probes);
         if !self.snapshots.is_recording() {
-            return probes
-                .iter()
-                .for_each(|probe| self.observe(stage, probe, self.patience));
+            return probes.iter().for_each(|probe| self.observe(stage, probe, self.patience));
         }
         let [first, others @ ..] = RECORDING_PAUSES.map(|pause| {
             sleep(pause);
             let mut sample = Facts::default();
-            probes
-                .iter()
-                .for_each(|probe| sample.merge(&self.sample(stage, probe).0));
+            probes.iter().for_each(|probe| sample.merge(&self.sample(stage, probe).0));
             sample
         });
-        self.observed
-            .merge(&first.filter(|item, property| others.iter().all(|other| other.has(item, property))));
+        self.observed.merge(&first.filter(|item, property| others.iter().all(|other| other.has(item, property))));
     }
 
     /// Stops the node, and compares all observations with the snapshots.
     pub(super) fn finish(mut self) {
         let (status, _) = self.node.terminate();
-        self.observed
-            .add("[SIGTERM] serve", &format!("exit={}", status.code().unwrap_or(-1)));
+        self.observed.add("[SIGTERM] serve", &format!("exit={}", status.code().unwrap_or(-1)));
         self.snapshots.verify(&self.observed);
     }
 

@@ -65,11 +65,7 @@ impl Snapshots {
                 breaks.entry(text).or_default().push(release);
             }
         }
-        let lines = Vec::from_iter(
-            breaks
-                .iter()
-                .map(|(text, releases)| format!("  {text} ({})", releases.join(", "))),
-        );
+        let lines = Vec::from_iter(breaks.iter().map(|(text, releases)| format!("  {text} ({})", releases.join(", "))));
         assert!(
             lines.is_empty(),
             "the released interface is broken:\n{}\nRestore these items or keep an alias; do not edit the snapshots.",
@@ -87,10 +83,7 @@ fn numbers(version: &str) -> Vec<u32> {
 fn with_accepted_changes(mut facts: Facts, release: &str, version: &str) -> Facts {
     for change in ACCEPTED {
         if numbers(release) < numbers(change.release) && numbers(change.release) <= numbers(version) {
-            change
-                .items
-                .iter()
-                .for_each(|item| facts.replace(item, change.old, change.new));
+            change.items.iter().for_each(|item| facts.replace(item, change.old, change.new));
         }
     }
     facts
@@ -100,12 +93,6 @@ fn with_accepted_changes(mut facts: Facts, release: &str, version: &str) -> Fact
 fn an_accepted_change_applies_only_to_its_items_in_older_releases() {
     let change = ACCEPTED.iter().find(|change| change.release == "0.4.0").unwrap();
     let facts = |property| Facts::parse(&format!("{} => {property}\nother => {}", change.items[0], change.old));
-    assert_eq!(
-        with_accepted_changes(facts(change.old), "0.3.0", "0.10.0"),
-        facts(change.new.unwrap())
-    );
-    assert_eq!(
-        with_accepted_changes(facts(change.old), "0.4.0", "0.10.0"),
-        facts(change.old)
-    );
+    assert_eq!(with_accepted_changes(facts(change.old), "0.3.0", "0.10.0"), facts(change.new.unwrap()));
+    assert_eq!(with_accepted_changes(facts(change.old), "0.4.0", "0.10.0"), facts(change.old));
 }

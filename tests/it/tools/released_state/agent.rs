@@ -34,10 +34,7 @@ impl Recorded {
         fs::write(self.0.join("agent.toml"), config + "[pace]\nrefresh-ms = 200\n").unwrap();
         let log = self.0.join("log");
         lab.watch_log(&log);
-        Process::start(
-            cfgserver().args(["agent", "--config", CONFIG]).current_dir(&self.0),
-            &log,
-        )
+        Process::start(cfgserver().args(["agent", "--config", CONFIG]).current_dir(&self.0), &log)
     }
 }
 
@@ -65,10 +62,7 @@ fn rebuilds_files(archive: &str) {
     let lab = Lab::bare();
     let recorded = Recorded(unpack(&lab, archive));
     let outputs = recorded.outputs();
-    assert!(
-        outputs.iter().all(|text| text.contains("s1.sigma.6403.")),
-        "{outputs:?}"
-    );
+    assert!(outputs.iter().all(|text| text.contains("s1.sigma.6403.")), "{outputs:?}");
     fs::remove_file(recorded.0.join("nutcracker.yml")).unwrap();
     fs::write(recorded.0.join("hosts"), "127.0.0.1 localhost\n").unwrap();
 
@@ -101,20 +95,12 @@ fn takes_over(archive: &str) {
     let recorded = Recorded(unpack(&lab, archive));
     let (outputs, status) = (recorded.outputs(), recorded.json("state/status.json"));
     let version = status["groups"]["group-0"]["version"].as_u64().unwrap();
-    let node = FakeNode::start(
-        &lab,
-        status["cluster"].as_str().unwrap(),
-        &[("group-0", 11, version - 1)],
-    );
+    let node = FakeNode::start(&lab, status["cluster"].as_str().unwrap(), &[("group-0", 11, version - 1)]);
 
     let agent = recorded.start_agent(&lab, node.port);
-    wait_until("a version below the stored one is ignored", SOON, || {
-        recorded.text("log").contains("outdated version")
-    });
+    wait_until("a version below the stored one is ignored", SOON, || recorded.text("log").contains("outdated version"));
     node.change(|script| _ = script.groups.insert("group-0".to_owned(), (12, version + 1)));
-    wait_until("the hook runs for a newer version", SOON, || {
-        recorded.text("hook.log").contains("127.0.0.1:12")
-    });
+    wait_until("the hook runs for a newer version", SOON, || recorded.text("hook.log").contains("127.0.0.1:12"));
     assert!(agent.terminate(SOON).0.success());
 
     assert_eq!(recorded.json("hook.log")["changes"][0]["from"], "127.0.0.1:7000");

@@ -31,9 +31,7 @@ fn get(redis: &Redis, key: &str) -> String {
 
 fn file_with_extension(folder: &Path, extension: &str) -> PathBuf {
     let mut paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths
-        .find(|path| path.extension().is_some_and(|own| own == extension))
-        .unwrap()
+    paths.find(|path| path.extension().is_some_and(|own| own == extension)).unwrap()
 }
 
 /// The recorded assignment of a region's keeper, with the addresses of this test. The first instance is the primary.
@@ -117,9 +115,7 @@ fn keeper_continues(archive: &str) {
 
     let _keeper = start_keeper(&lab, &dir, port, &assignment(&folder, "bj", &[&primary, &replica]));
     primary.call(&["INCR", "count"]);
-    wait_until("the replica has the stored writes and the new one", FAILOVER, || {
-        get(&replica, "count") == "102"
-    });
+    wait_until("the replica has the stored writes and the new one", FAILOVER, || get(&replica, "count") == "102");
     assert_eq!(primary.info("sync_full"), "0", "no full resync");
     wait_until("the abandoned history yields the same lost writes", FAILOVER, || {
         fs::read_to_string(&lost_file).is_ok_and(|found| found == lost)
@@ -135,20 +131,12 @@ fn a_new_keeper_deletes_what_a_released_one_has_kept_for_too_long() {
         let file = fs::File::open(&segment).unwrap();
         assert!(String::from_utf8_lossy(&fs::read(&segment).unwrap()).contains("INCR"));
         let unpacked_at = file.metadata().unwrap().modified().unwrap();
-        file.set_modified(unpacked_at - Duration::from_secs(25 * 3_600))
-            .unwrap();
+        file.set_modified(unpacked_at - Duration::from_secs(25 * 3_600)).unwrap();
 
         let empty = Redis::start(&lab, &[]);
-        let _keeper = start_keeper(
-            &lab,
-            &folder.join("bj"),
-            lab.port(),
-            &assignment(&folder, "bj", &[&empty]),
-        );
+        let _keeper = start_keeper(&lab, &folder.join("bj"), lab.port(), &assignment(&folder, "bj", &[&empty]));
         wait_until("the old writes are in no history", FAILOVER, || {
-            let mut histories = fs::read_dir(folder.join("bj"))
-                .unwrap()
-                .map(|entry| entry.unwrap().path());
+            let mut histories = fs::read_dir(folder.join("bj")).unwrap().map(|entry| entry.unwrap().path());
             !histories.any(|history| {
                 let bytes = fs::read(history.join(segment.file_name().unwrap())).unwrap_or_default();
                 String::from_utf8_lossy(&bytes).contains("INCR")
@@ -158,10 +146,7 @@ fn a_new_keeper_deletes_what_a_released_one_has_kept_for_too_long() {
 }
 
 fn marks([bj, nj]: &[Redis; 2]) -> [RelayMark; 2] {
-    let texts = [
-        get(bj, "cfgserver:from:carts-nj-s1"),
-        get(nj, "cfgserver:from:carts-bj-s1"),
-    ];
+    let texts = [get(bj, "cfgserver:from:carts-nj-s1"), get(nj, "cfgserver:from:carts-bj-s1")];
     texts.map(|text| RelayMark::parse(text.as_bytes()).expect(&text))
 }
 
@@ -207,9 +192,7 @@ fn joined_pools_continue(archive: &str) {
         }
         start_keeper(&lab, &folder.join(REGIONS[own]), ports[own], &assignment)
     });
-    wait_until("each stored increment is applied once", FAILOVER, || {
-        both("sum") == ["1111"; 2]
-    });
+    wait_until("each stored increment is applied once", FAILOVER, || both("sum") == ["1111"; 2]);
     wait_until("the stored timestamps decide the conflicts", FAILOVER, || {
         both("newer-in-bj") == ["new"; 2] && both("newer-in-nj") == ["new"; 2]
     });
@@ -219,10 +202,7 @@ fn joined_pools_continue(archive: &str) {
     wait_until("new writes cross", FAILOVER, || both("sum") == ["21111"; 2]);
 
     for (before, after) in recorded.iter().zip(marks(&primaries)) {
-        assert_eq!(
-            (after.epoch, after.term, after.is_decider),
-            (before.epoch, before.term, before.is_decider)
-        );
+        assert_eq!((after.epoch, after.term, after.is_decider), (before.epoch, before.term, before.is_decider));
         assert_eq!(
             (after.fill_generation, after.filling),
             (before.fill_generation, FillMode::No),

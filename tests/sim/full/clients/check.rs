@@ -124,25 +124,15 @@ pub(crate) fn a_dead_primary_is_replaced() {
     let primary = state.group_named(name.as_str()).expect("it is monitored").primary;
     assert_ne!(primary.to_string(), "10.0.0.1:6379");
     assert!(clients.are_set_up());
-    let told = facts
-        .iter()
-        .filter(|fact| matches!(fact, Fact::Told { to, .. } if *to == primary));
+    let told = facts.iter().filter(|fact| matches!(fact, Fact::Told { to, .. } if *to == primary));
     assert!(told.count() >= 3 + 4, "{facts:?}");
     assert!(facts.iter().any(|fact| matches!(fact, Fact::OrderDone { .. })));
     assert!(clients.listeners().iter().all(|listener| listener.listens));
     for proxy in clients.proxies() {
-        assert!(
-            proxy.ready && proxy.addresses[name.as_str()] == primary.to_string(),
-            "{proxy:?}"
-        );
+        assert!(proxy.ready && proxy.addresses[name.as_str()] == primary.to_string(), "{proxy:?}");
     }
     instances.look(|fleet| {
-        assert!(
-            fleet
-                .servers
-                .iter()
-                .all(|server| server.is_primary() || server.link_up())
-        );
+        assert!(fleet.servers.iter().all(|server| server.is_primary() || server.link_up()));
         assert_eq!(fleet.servers.iter().filter(|server| server.is_primary()).count(), 1);
     });
 }

@@ -27,11 +27,7 @@ pub(super) struct Notes {
 
 impl Notes {
     pub(super) fn new(plan: Plan) -> Self {
-        let listener = |client| Listener {
-            client,
-            connection: 0,
-            listens: false,
-        };
+        let listener = |client| Listener { client, connection: 0, listens: false };
         Self {
             setup_done: plan.operators == 0,
             quiet: false,

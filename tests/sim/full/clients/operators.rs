@@ -25,12 +25,7 @@ struct Operator {
 
 /// An operator, for ever. The first one sets up.
 pub(super) async fn live(clients: Clients, number: usize, chance: Chance) {
-    let mut operator = Operator {
-        clients,
-        number,
-        chance,
-        line: None,
-    };
+    let mut operator = Operator { clients, number, chance, line: None };
     if number == 0 {
         operator.set_up().await;
     }
@@ -52,11 +47,7 @@ impl Operator {
     async fn set_up(&mut self) {
         let setup = self.clients.notes().plan.setup.clone();
         for request in setup {
-            while !self
-                .ask(&request)
-                .await
-                .is_some_and(|reply| !matches!(reply, Reply::Error(_)))
-            {
+            while !self.ask(&request).await.is_some_and(|reply| !matches!(reply, Reply::Error(_))) {
                 sleep_ms(SETUP_PAUSE_MS).await;
             }
         }

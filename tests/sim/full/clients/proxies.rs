@@ -63,19 +63,11 @@ pub(super) async fn live(clients: Clients, number: usize, mut chance: Chance) {
     let netease = chance.permille(500);
     let (double, name, sentinels): (Box<dyn Double>, _, _) = if netease {
         let heartbeat_ms = *chance.pick(&[1_000, 3_000]);
-        (
-            Box::new(Netease::new(&names, nodes.len(), heartbeat_ms)),
-            "netease",
-            nodes,
-        )
+        (Box::new(Netease::new(&names, nodes.len(), heartbeat_ms)), "netease", nodes)
     } else {
         let primaries = (0..names.len()).map(|group| format!("10.0.{group}.1:6379"));
         let servers: Vec<(&str, String)> = names.iter().copied().zip(primaries).collect();
-        (
-            Box::new(Bdrp::new(&servers, BDRP_RETRY_MS)),
-            "bdrp",
-            vec![*chance.pick(&nodes)],
-        )
+        (Box::new(Bdrp::new(&servers, BDRP_RETRY_MS)), "bdrp", vec![*chance.pick(&nodes)])
     };
     let place = {
         let mut notes = clients.notes();
@@ -87,16 +79,7 @@ pub(super) async fn live(clients: Clients, number: usize, mut chance: Chance) {
         });
         notes.proxies.len() - 1
     };
-    let proxy = Proxy {
-        clients,
-        double,
-        number,
-        place,
-        name,
-        groups,
-        connection: 0,
-        chance,
-    };
+    let proxy = Proxy { clients, double, number, place, name, groups, connection: 0, chance };
     proxy.run(sentinels).await;
 }
 
@@ -159,11 +142,7 @@ impl Proxy {
 
     /// Bytes come as they were sent, or cut somewhere.
     fn received(&mut self, bytes: &[u8]) -> Wanted {
-        let cut = if self.chance.permille(100) {
-            self.chance.index(bytes.len())
-        } else {
-            0
-        };
+        let cut = if self.chance.permille(100) { self.chance.index(bytes.len()) } else { 0 };
         let (first, second) = bytes.split_at(cut);
         let mut all = Wanted::default();
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
@@ -242,11 +221,7 @@ impl Proxy {
             Some(Cause::Unknown) => "proxy: closed, unknown group",
             Some(Cause::Late) => "proxy: closed, late",
         });
-        notes.facts.push(Fact::ProxyEnded {
-            name: self.name,
-            cause,
-            why,
-        });
+        notes.facts.push(Fact::ProxyEnded { name: self.name, cause, why });
     }
 
     fn moved(&self, group: &str, from: &str, to: &str) {

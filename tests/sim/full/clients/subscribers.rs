@@ -49,14 +49,7 @@ struct Subscriber {
 /// A subscriber, for ever.
 pub(super) async fn live(clients: Clients, number: usize, mut chance: Chance) {
     let kind = *chance.pick(&[Kind::Library, Kind::Lister, Kind::Console]);
-    let mut subscriber = Subscriber {
-        clients,
-        number,
-        kind,
-        chance,
-        connection: 0,
-        listens: false,
-    };
+    let mut subscriber = Subscriber { clients, number, kind, chance, connection: 0, listens: false };
     loop {
         let nodes = subscriber.clients.notes().plan.nodes.clone();
         let node = *subscriber.chance.pick(&nodes);
@@ -158,9 +151,8 @@ impl Subscriber {
     fn listed(&mut self, map: &Reply) {
         let Reply::Array(parts) = map else { return };
         let pairs = parts.chunks_exact(2);
-        let fields: BTreeMap<String, String> = pairs
-            .filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?)))
-            .collect();
+        let fields: BTreeMap<String, String> =
+            pairs.filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?))).collect();
         if let (Some(name), Some(ip), Some(port)) = (fields.get("name"), fields.get("ip"), fields.get("port")) {
             self.told(name, Told::Listed, (ip, port));
         }

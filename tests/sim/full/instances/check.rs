@@ -63,11 +63,7 @@ struct Client {
 impl Client {
     async fn connect(who: Index) -> std::io::Result<Self> {
         let stream = connect(&address(who).to_string(), Duration::from_secs(60)).await?;
-        Ok(Self {
-            stream,
-            input: BytesMut::new(),
-            decoder: ReplyDecoder::new(ReplyLimits::INSTANCE),
-        })
+        Ok(Self { stream, input: BytesMut::new(), decoder: ReplyDecoder::new(ReplyLimits::INSTANCE) })
     }
 
     async fn send(&mut self, text: &str) {
@@ -144,9 +140,7 @@ fn answers_and_refuses() {
             let mut client = Client::connect(P).await.unwrap();
             assert_eq!(client.ask("ping").await, Reply::Simple("PONG".into()));
             assert!(client.info().await.contains("role:master"));
-            let Reply::Array(role) = client.ask("ROLE").await else {
-                panic!()
-            };
+            let Reply::Array(role) = client.ask("ROLE").await else { panic!() };
             assert_eq!(role[0], Reply::bulk("master"));
             instances.crash(P);
             assert_eq!(client.next().await, None);
@@ -175,30 +169,16 @@ fn promotes() {
             for _ in 0..4 {
                 assert_eq!(client.next().await, Some(Reply::Simple("QUEUED".into())));
             }
-            let Some(Reply::Array(done)) = client.next().await else {
-                panic!()
-            };
+            let Some(Reply::Array(done)) = client.next().await else { panic!() };
             assert_eq!(done[..2], [Reply::OK, Reply::OK]);
-            let Some(Reply::Bulk(info)) = client.next().await else {
-                panic!()
-            };
+            let Some(Reply::Bulk(info)) = client.next().await else { panic!() };
             assert!(String::from_utf8_lossy(&info).contains("role:master"));
         },
     );
     assert!(instances.look(|fleet| fleet.servers[R].is_primary() && fleet.servers[R].saved_follows.is_none()));
     // No group is known: the order is only told.
-    assert!(
-        instances
-            .take_story()
-            .iter()
-            .any(|(_, who, text)| *who == R && text.contains("leader-7"))
-    );
-    assert!(
-        !instances
-            .take_facts()
-            .iter()
-            .any(|fact| matches!(fact, Fact::OrderDone { .. }))
-    );
+    assert!(instances.take_story().iter().any(|(_, who, text)| *who == R && text.contains("leader-7")));
+    assert!(!instances.take_facts().iter().any(|fact| matches!(fact, Fact::OrderDone { .. })));
 }
 
 fn late() {
@@ -249,14 +229,9 @@ fn kills() {
             let mut listener = Client::connect(P).await.unwrap();
             other.ask("CLIENT SETNAME cfgserver-00000002-leader-6").await;
             listener.ask("SUBSCRIBE something").await;
-            let Reply::Bulk(list) = one.ask("CLIENT LIST").await else {
-                panic!()
-            };
+            let Reply::Bulk(list) = one.ask("CLIENT LIST").await else { panic!() };
             let list = String::from_utf8_lossy(&list).into_owned();
-            let line = list
-                .lines()
-                .find(|line| line.contains("leader-6"))
-                .expect("it has a name");
+            let line = list.lines().find(|line| line.contains("leader-6")).expect("it has a name");
             let id = line.strip_prefix("id=").unwrap().split(' ').next().unwrap().to_owned();
             assert_eq!(one.ask(&format!("CLIENT KILL ID {id}")).await, Reply::Integer(1));
             assert_eq!(other.next().await, None);
@@ -335,10 +310,7 @@ fn restarted() {
             assert!(client.info().await.contains("role:slave"));
             ms(3_000).await;
             let info = client.info().await;
-            assert!(
-                info.contains("master_link_status:up") && info.contains("db0:keys=10"),
-                "{info}"
-            );
+            assert!(info.contains("master_link_status:up") && info.contains("db0:keys=10"), "{info}");
             assert!(info.contains("slave_repl_offset:1050"), "{info}");
         },
     );
@@ -353,10 +325,7 @@ fn unknown() {
             let text = "ERR unknown command 'GETEX', with args beginning with: 'a' 'b' ";
             assert_eq!(error, Reply::error(text));
             let error = client.ask("SLAVEOF NO").await;
-            assert_eq!(
-                error,
-                Reply::error("ERR wrong number of arguments for 'slaveof' command")
-            );
+            assert_eq!(error, Reply::error("ERR wrong number of arguments for 'slaveof' command"));
         },
     );
     assert_eq!(instances.take_coverage().marks["instance: unknown command"], 1);

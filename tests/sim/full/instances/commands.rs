@@ -50,10 +50,7 @@ impl Stage {
         let Some((_, low, high, in_loading)) = KNOWN.iter().find(|known| known.0 == name && !hidden) else {
             self.coverage.mark("instance: unknown command");
             let text = match at_least(server.version, (5, 0)) {
-                true => format!(
-                    "ERR unknown command '{name}', with args beginning with: {}",
-                    quoted(&words[1..])
-                ),
+                true => format!("ERR unknown command '{name}', with args beginning with: {}", quoted(&words[1..])),
                 false => format!("ERR unknown command '{name}'"),
             };
             return Some(Reply::error(text));
@@ -65,9 +62,7 @@ impl Stage {
         let pauses = name == "CLIENT" && words[1].eq_ignore_ascii_case("pause");
         if pauses && server.no_pause_command {
             self.coverage.mark("instance: pauses for nobody");
-            return Some(Reply::error(
-                "NOPERM this user has no permissions to run the 'client|pause' command",
-            ));
+            return Some(Reply::error("NOPERM this user has no permissions to run the 'client|pause' command"));
         }
         if server.loading(now) && !in_loading {
             self.coverage.mark("instance: says LOADING");
@@ -131,11 +126,7 @@ impl Stage {
             if already {
                 return Reply::Simple("OK Already connected to specified master".into());
             }
-            Order::ReplicaOf {
-                host: None,
-                primary,
-                disconnect_clients: kills,
-            }
+            Order::ReplicaOf { host: None, primary, disconnect_clients: kills }
         };
         if leader {
             let order = self.meant(who, order);
@@ -202,11 +193,7 @@ impl Stage {
                 Reply::Array(vec![Reply::bulk(ip), number(port), number(offset(index))])
             };
             let lines = replicas.map(line).collect();
-            return Reply::Array(vec![
-                Reply::bulk("master"),
-                Reply::Integer(offset(who) as i64),
-                Reply::Array(lines),
-            ]);
+            return Reply::Array(vec![Reply::bulk("master"), Reply::Integer(offset(who) as i64), Reply::Array(lines)]);
         };
         let state = match server.replica {
             Replica::Up { .. } => "connected",

@@ -173,11 +173,7 @@ impl Stage {
     /// An order was carried out. `keys`, `was_primary`: before it.
     pub(super) fn ordered(&mut self, wire: u64, order: Order, was_primary: bool, keys: u64) {
         let Wire { who, name, .. } = &self.wires[&wire];
-        let term = name
-            .rsplit('-')
-            .next()
-            .and_then(|term| term.parse().ok())
-            .unwrap_or_default();
+        let term = name.rsplit('-').next().and_then(|term| term.parse().ok()).unwrap_or_default();
         let (who, text) = (*who, format!("is ordered by {name}: {order}"));
         self.tell(who, text);
         let Some(group) = self.group_of(who) else {
@@ -252,12 +248,7 @@ impl Stage {
         network_faults::set_silent(without_power.map(|server| server.address.ip).collect());
         let (running, starts) = (self.fleet.servers[who].running, self.fleet.servers[who].starts);
         let gone = |wire: &Wire| wire.who == who && (!running || wire.starts != starts);
-        let ended: Vec<u64> = self
-            .wires
-            .iter()
-            .filter(|(_, wire)| gone(wire))
-            .map(|(id, _)| *id)
-            .collect();
+        let ended: Vec<u64> = self.wires.iter().filter(|(_, wire)| gone(wire)).map(|(id, _)| *id).collect();
         for wire in ended {
             self.close(wire);
         }

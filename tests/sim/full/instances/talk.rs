@@ -54,10 +54,7 @@ impl Stage {
                     return Reply::error("EXECABORT Transaction discarded because of previous errors.");
                 }
                 let kills = requests.iter().any(|words| disconnects_clients(words));
-                let answers = requests
-                    .iter()
-                    .map(|words| self.carry_out(wire, talk, words, kills))
-                    .collect();
+                let answers = requests.iter().map(|words| self.carry_out(wire, talk, words, kills)).collect();
                 Reply::Array(answers)
             }
             (_, Some(queued)) => match self.refusal(wire, &words) {

@@ -7,8 +7,7 @@ use super::SimulatedCluster;
 
 impl SimulatedCluster {
     pub(crate) fn instance_addresses(&self) -> Vec<IpAddr> {
-        self.instances
-            .look(|fleet| fleet.servers.iter().map(|server| server.address.ip).collect())
+        self.instances.look(|fleet| fleet.servers.iter().map(|server| server.address.ip).collect())
     }
 
     /// The primary of a group, as the cluster has it.
@@ -83,8 +82,7 @@ impl SimulatedCluster {
         });
         let follows = self.chance.permille(500);
         let followed = theirs.map(|(_, address)| address).filter(|_| follows);
-        self.instances
-            .becomes_stranger(who, theirs.map(|(primary, _)| primary), followed);
+        self.instances.becomes_stranger(who, theirs.map(|(primary, _)| primary), followed);
         self.later(lasts, Undo::InstanceUp { who, keeps_data: true });
         true
     }

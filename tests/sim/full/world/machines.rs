@@ -26,10 +26,7 @@ const LEASE_MS: u64 = 550;
 
 /// The timeouts that `--round-trip-ms` sets for the links between these nodes.
 pub(super) fn timing(round_trip_ms: u64) -> Tuning {
-    Tuning {
-        round_trip: RoundTrip::from_ms(round_trip_ms),
-        ..Tuning::default()
-    }
+    Tuning { round_trip: RoundTrip::from_ms(round_trip_ms), ..Tuning::default() }
 }
 
 /// Who there is.
@@ -125,10 +122,7 @@ impl SimulatedCluster {
 
     /// All machines but one.
     fn others(&self, id: NodeId) -> Vec<IpAddr> {
-        let nodes = self
-            .node_addresses()
-            .into_iter()
-            .filter(|address| *address != node::address(id));
+        let nodes = self.node_addresses().into_iter().filter(|address| *address != node::address(id));
         nodes.chain(self.instance_addresses()).chain([MACHINE]).collect()
     }
 }
@@ -150,11 +144,8 @@ impl SimulatedCluster {
     fn ends(&mut self, id: NodeId, power: bool) {
         let (at, others) = (node::address(id), self.others(id));
         // The ends of its connections are not heard where nothing is heard of it: never, or not before that is over.
-        let mute: Vec<IpAddr> = others
-            .iter()
-            .copied()
-            .filter(|other| power || !network_faults::is_open((at, *other)))
-            .collect();
+        let mute: Vec<IpAddr> =
+            others.iter().copied().filter(|other| power || !network_faults::is_open((at, *other))).collect();
         for other in &mute {
             self.sim.partition_oneway(at, *other);
         }
@@ -229,11 +220,7 @@ impl SimulatedCluster {
                 self.coverage.mark("node: refused on an older copy");
             } else if removed || self.machine(id).is_wiped() {
                 self.conditions.insert(id, Condition::Gone);
-                self.coverage.mark(if removed {
-                    "node: removed"
-                } else {
-                    "node: refused without data"
-                });
+                self.coverage.mark(if removed { "node: removed" } else { "node: refused without data" });
             } else {
                 return Err(format!("node {id} {}", ended.why));
             }
@@ -321,10 +308,7 @@ impl SimulatedCluster {
     pub(crate) fn slow_links(&mut self, lasts: u64) -> bool {
         let id = self.any_member();
         let most = self.chance.within(50, 800);
-        self.tell(
-            "world",
-            &format!("bytes from and to node {id} take up to {most} ms for {lasts} ms"),
-        );
+        self.tell("world", &format!("bytes from and to node {id} take up to {most} ms for {lasts} ms"));
         let (nodes, steady) = (self.node_addresses(), self.one_way());
         for other in self.others(id) {
             let usual = if nodes.contains(&other) { steady } else { Duration::ZERO };
@@ -371,10 +355,7 @@ impl SimulatedCluster {
         let tuning = self.draw_tuning();
         self.make_machine(id, BootstrapMode::Join(node::host_port(seed)), tuning);
         self.usual_links_of(id);
-        self.wishes.push(AdminRequest::AddNode {
-            id,
-            address: node::host_port(id).to_string(),
-        });
+        self.wishes.push(AdminRequest::AddNode { id, address: node::host_port(id).to_string() });
         true
     }
 

@@ -13,10 +13,7 @@ pub(super) fn of(settings: &Settings, seed: u64) -> Plan {
     let mut setup = Vec::new();
     for (ordinal, group) in settings.groups.iter().enumerate() {
         let name = group_name(ordinal);
-        setup.push(format!(
-            "SENTINEL MONITOR {name} 10.0.{ordinal}.1 6379 {}",
-            group.quorum
-        ));
+        setup.push(format!("SENTINEL MONITOR {name} 10.0.{ordinal}.1 6379 {}", group.quorum));
         let mode = if group.observe { "observe" } else { "manage" };
         let identity = if group.strict { "strict" } else { "open" };
         let options = [
@@ -25,10 +22,7 @@ pub(super) fn of(settings: &Settings, seed: u64) -> Plan {
             ("failover-timeout", group.failover_timeout_ms.to_string()),
             ("parallel-syncs", group.parallel_syncs.to_string()),
             ("refused-after-milliseconds", group.refused_after_ms.to_string()),
-            (
-                "master-reboot-down-after-period",
-                group.reboot_down_after_ms.to_string(),
-            ),
+            ("master-reboot-down-after-period", group.reboot_down_after_ms.to_string()),
             ("mode", mode.to_owned()),
             ("identity", identity.to_owned()),
         ];
@@ -38,9 +32,7 @@ pub(super) fn of(settings: &Settings, seed: u64) -> Plan {
     Plan {
         nodes: nodes.collect(),
         setup,
-        groups: (0..settings.groups.len())
-            .map(|group| group_name(group).to_string())
-            .collect(),
+        groups: (0..settings.groups.len()).map(|group| group_name(group).to_string()).collect(),
         subscribers: settings.subscribers,
         proxies: settings.proxies,
         operators: 1 + u64::from(settings.operator_every_ms > 0),

@@ -136,22 +136,13 @@ impl SimulatedCluster {
             Kind::Restart => {
                 let ways = both(node::address(leader), [node::address(followers[1])]);
                 self.cut(ways, 6 * lease_ms);
-                Trial::Restarts {
-                    follower: followers[0],
-                    leader,
-                    at: now + self.chance.within(lease_ms, 2 * lease_ms),
-                }
+                Trial::Restarts { follower: followers[0], leader, at: now + self.chance.within(lease_ms, 2 * lease_ms) }
             }
             Kind::SlowVote => {
                 let sync_ms = self.chance.within(300, 2_000);
                 self.sync_takes(followers[0], sync_ms);
                 self.goes_down(leader, false, 2 * self.elected_within_ms(sync_ms));
-                Trial::Election {
-                    slow: followers[0],
-                    dead: leader,
-                    sync_ms,
-                    since: now,
-                }
+                Trial::Election { slow: followers[0], dead: leader, sync_ms, since: now }
             }
             Kind::Blackout => {
                 let sync_ms = self.chance.within(50, 400);
@@ -168,9 +159,7 @@ impl SimulatedCluster {
         let goes_on = match trial {
             Trial::Idle { until } | Trial::Restarted { until } => now < until,
             Trial::Dark { until } => now < until && self.leader().is_none(),
-            Trial::Restored {
-                ref nodes, last, until, ..
-            } => {
+            Trial::Restored { ref nodes, last, until, .. } => {
                 let is_open = |id: &&NodeId| !self.is_gone(**id) && !self.has_applied(**id, last);
                 match nodes.iter().find(is_open) {
                     Some(id) if now >= until => {
@@ -192,12 +181,7 @@ impl SimulatedCluster {
                 self.cut(both(node::address(leader), [node::address(follower)]), lasts);
                 return Ok(Some(Trial::Restarted { until: now + lasts }));
             }
-            Trial::Election {
-                slow,
-                dead,
-                sync_ms,
-                since,
-            } => {
+            Trial::Election { slow, dead, sync_ms, since } => {
                 if self.is_elected() {
                     let ms = now - since;
                     self.tell("world", &format!("a node is elected {ms} ms after the leader died"));
@@ -263,9 +247,7 @@ impl SimulatedCluster {
             let last = self.ledger.last();
             let mut rest = self.members().into_iter().filter(|id| !gone.contains(id));
             if let Some(id) = rest.find(|id| !self.has_applied(*id, last)) {
-                return Err(format!(
-                    "node {id} lacks acknowledged writes, and the others have ended"
-                ));
+                return Err(format!("node {id} lacks acknowledged writes, and the others have ended"));
             }
             self.phase = Phase::Over;
         }

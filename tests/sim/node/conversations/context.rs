@@ -158,10 +158,7 @@ impl Context {
             former_clients: Mutex::default(),
             redis_clusters: Mutex::default(),
             orders: AtomicUsize::new(0),
-            wires: Wires {
-                node,
-                wishes: wishes.clone(),
-            },
+            wires: Wires { node, wishes: wishes.clone() },
             wishes,
         })
     }

@@ -73,10 +73,7 @@ impl Node {
         address: Address,
         answer: Waiting<Result<Open, LinkError>>,
     ) {
-        let owner = Owner {
-            node: self.id,
-            life: self.life,
-        };
+        let owner = Owner { node: self.id, life: self.life };
         let (reached, ms) = core.reach(owner, address, CONNECT_MS);
         let opened = match reached {
             Reached::Open { server, conn } => {
@@ -139,14 +136,7 @@ impl Node {
         }
         leader.sockets.writing.insert(place, (task, answer.clone()));
         let is_order = order.is_some();
-        let event = Event::Sent(Box::new(Sent {
-            task,
-            purpose,
-            socket,
-            requests,
-            order,
-            answer,
-        }));
+        let event = Event::Sent(Box::new(Sent { task, purpose, socket, requests, order, answer }));
         if core.goes_to(self.id, socket.server) {
             let ms = core.delay() + late_ms;
             core.after(ms, event);
@@ -182,9 +172,7 @@ impl Node {
                 });
             }
             Purpose::Visit(visit) => {
-                core.tell_node(self.id, || {
-                    format!("orders {}, which is no member: {order}", visit.address)
-                });
+                core.tell_node(self.id, || format!("orders {}, which is no member: {order}", visit.address));
                 let visit = visit.clone();
                 core.fact(Fact::VisitSent { visit, order, applied });
             }
@@ -231,10 +219,7 @@ impl crate::world::Simulation {
             let name = core.fleet.servers[server].name.clone();
             let (node, order) = (sent.task.node, &given.order);
             core.tell(&name, || {
-                format!(
-                    "is ordered by node {node}: {order}, answers {:?}",
-                    &replies[..replies.len() - 1]
-                )
+                format!("is ordered by node {node}: {order}, answers {:?}", &replies[..replies.len() - 1])
             });
         }
         match (sent.purpose, sent.order) {
@@ -247,13 +232,9 @@ impl crate::world::Simulation {
                 was_primary,
                 keys,
             }),
-            (Purpose::Visit(visit), Some(given)) => core.fact(Fact::VisitDone {
-                group: visit.group,
-                server,
-                order: given.order,
-                keys,
-                followed,
-            }),
+            (Purpose::Visit(visit), Some(given)) => {
+                core.fact(Fact::VisitDone { group: visit.group, server, order: given.order, keys, followed })
+            }
             (Purpose::Cleaning(group), _) => {
                 for key in std::mem::take(&mut core.fleet.deleted) {
                     core.fact(Fact::KeyDeleted { group, server, key });
@@ -272,10 +253,7 @@ impl crate::world::Simulation {
 fn order_name(order: &Order) -> &'static str {
     match order {
         Order::Promote => "order: promote",
-        Order::ReplicaOf {
-            disconnect_clients: true,
-            ..
-        } => "order: follow, disconnect clients",
+        Order::ReplicaOf { disconnect_clients: true, .. } => "order: follow, disconnect clients",
         Order::ReplicaOf { .. } => "order: follow",
         Order::Hold => "order: hold",
         Order::Pause { .. } => "order: pause",

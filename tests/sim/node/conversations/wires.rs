@@ -31,20 +31,11 @@ pub(super) struct Wires {
 
 impl Wires {
     fn route(&self, address: Address) -> Route {
-        Route {
-            address,
-            wishes: self.wishes.clone(),
-            next_order: Arc::default(),
-        }
+        Route { address, wishes: self.wishes.clone(), next_order: Arc::default() }
     }
 
     fn name(&self, instance: Address, term: Term) -> LeaderConnectionName {
-        LeaderConnectionName {
-            node: my_id(self.node),
-            term,
-            instance,
-            cluster: OwnCluster::default(),
-        }
+        LeaderConnectionName { node: my_id(self.node), term, instance, cluster: OwnCluster::default() }
     }
 }
 
@@ -151,12 +142,7 @@ impl Connection {
     async fn flush(&mut self, order: Option<Given>) -> Result<(), LinkError> {
         let (requests, filters): (_, Vec<_>) = std::mem::take(&mut self.queued).into_iter().unzip();
         let (wishes, socket, is_order) = (&self.open.wishes, self.open.socket, order.is_some());
-        let write = |answer| Wish::Write {
-            socket,
-            requests,
-            order,
-            answer,
-        };
+        let write = |answer| Wish::Write { socket, requests, order, answer };
         let written = wishes.ask(write).await.unwrap_or(Err(LinkError::Closed));
         if is_order && written == Err(LinkError::Closed) {
             wishes.push(Wish::Mark("order: connection closed under it"));

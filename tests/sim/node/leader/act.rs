@@ -33,9 +33,7 @@ impl Node {
                 moves = planned.options.filter(|_| planned.is_planned_work);
                 check(&scene, planned, core.settings.check_plans);
                 if planned.planner_state.is_new_decision(planned.plan) {
-                    core.tell_node(node, || {
-                        format!("decides on {}: {}", group.name, Case::join(&planned.plan.cases))
-                    });
+                    core.tell_node(node, || format!("decides on {}: {}", group.name, Case::join(&planned.plan.cases)));
                 }
             };
             leader.engine.plan(&group, &scene, now, note);
@@ -53,14 +51,8 @@ impl Node {
                 && let Some(to) = leader.engine.successor()
             {
                 core.coverage.mark("plan: hand over");
-                core.tell_node(self.id, || {
-                    format!("wants node {to} to lead: it reaches more of {}", group.name)
-                });
-                core.fact(Fact::HandsOver {
-                    node: self.id,
-                    term: leader.term,
-                    led_since: leader.since,
-                });
+                core.tell_node(self.id, || format!("wants node {to} to lead: it reaches more of {}", group.name));
+                core.fact(Fact::HandsOver { node: self.id, term: leader.term, led_since: leader.since });
             }
         }
         self.leader_acts(core);
@@ -80,12 +72,7 @@ impl Node {
                     drop(closed);
                     self.close_unused(core);
                 }
-                LeaderAction::Look {
-                    group,
-                    host,
-                    port,
-                    known,
-                } => self.look_for_host(core, group, (host, port), known),
+                LeaderAction::Look { group, host, port, known } => self.look_for_host(core, group, (host, port), known),
                 LeaderAction::Visit(visit) => self.visit(core, visit),
                 LeaderAction::Clean(order) => self.clean(core, order),
                 LeaderAction::RefreshInfo(group) => self.hasten(core, group),
@@ -98,25 +85,13 @@ impl Node {
 
     /// Without the lease another node may know better.
     fn reply_as_leader(&self, core: &mut Core, reply: Reply, result: Result<WriteReply, WriteError>) {
-        let result = if self.holds_lease(core) {
-            result
-        } else {
-            Err(WriteError::NoLeader)
-        };
+        let result = if self.holds_lease(core) { result } else { Err(WriteError::NoLeader) };
         self.answer_write(core, reply.request, reply.from, result);
     }
 
     fn leader_proposes(&mut self, core: &mut Core, group: &Group, command: Command) {
         core.tell_node(self.id, || format!("proposes {command:?}"));
-        if let Command::OpenFailover {
-            group,
-            kind,
-            votes,
-            candidate,
-            run_id,
-            ..
-        } = &command
-        {
+        if let Command::OpenFailover { group, kind, votes, candidate, run_id, .. } = &command {
             core.fact(Fact::Opening {
                 node: self.id,
                 group: *group,
@@ -133,11 +108,7 @@ impl Node {
 
     pub(crate) fn leader_proposed(&mut self, core: &mut Core, id: GroupId, result: Result<WriteReply, WriteError>) {
         let Some(leader) = &mut self.leader else { return };
-        if let Ok(WriteReply::Outcome {
-            outcome: CommandOutcome::Rejected(rejection),
-            ..
-        }) = &result
-        {
+        if let Ok(WriteReply::Outcome { outcome: CommandOutcome::Rejected(rejection), .. }) = &result {
             core.coverage.mark(rejection_name(rejection));
             assert!(
                 matches!(rejection, Rejection::Moved | Rejection::NoSuchGroup),
@@ -145,9 +116,7 @@ impl Node {
                 leader.engine.proposing(id)
             );
         }
-        leader
-            .engine
-            .on_proposal_result(id, result, self.state.revision(), Instant(core.now));
+        leader.engine.on_proposal_result(id, result, self.state.revision(), Instant(core.now));
         self.leader_acts(core);
         self.leader_wake_now(core);
     }

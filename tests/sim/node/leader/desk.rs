@@ -40,18 +40,9 @@ impl Node {
             Write::Failover { name } if self.view.is_leader => {
                 self.failover(core, &name, FailoverOptions::default(), reply)
             }
-            Write::FailoverWith {
-                name,
-                coordinated,
-                to,
-                old_data,
-            } if self.view.is_leader => {
-                let options = FailoverOptions {
-                    coordinated,
-                    to,
-                    allow_old_data: old_data,
-                    ..FailoverOptions::default()
-                };
+            Write::FailoverWith { name, coordinated, to, old_data } if self.view.is_leader => {
+                let options =
+                    FailoverOptions { coordinated, to, allow_old_data: old_data, ..FailoverOptions::default() };
                 self.failover(core, &name, options, reply);
             }
             Write::Start { name, report } if self.view.is_leader => {

@@ -67,13 +67,7 @@ impl Node {
             Ok((id, step)) => {
                 let until = core.now + step.limit_ms();
                 let Some(leader) = &mut self.leader else { return };
-                leader.change = Some(Change {
-                    request,
-                    from,
-                    id,
-                    step,
-                    until,
-                });
+                leader.change = Some(Change { request, from, id, step, until });
                 self.change_begins_step(core);
             }
         }
@@ -82,12 +76,7 @@ impl Node {
     /// The voter that is there and has most of the log.
     fn successor(&self, core: &Core) -> Option<NodeId> {
         let others = core.log.voters().filter(|voter| *voter != self.id);
-        others.max_by_key(|voter| {
-            (
-                core.net.in_contact(self.id, *voter),
-                core.log.applied.get(voter).copied(),
-            )
-        })
+        others.max_by_key(|voter| (core.net.in_contact(self.id, *voter), core.log.applied.get(voter).copied()))
     }
 
     fn begin_addition(
@@ -126,10 +115,7 @@ impl Node {
             return Err(refused("the last voter cannot be removed"));
         }
         let rest: Vec<NodeId> = core.log.voters().filter(|voter| *voter != id).collect();
-        let there = rest
-            .iter()
-            .filter(|voter| core.net.in_contact(self.id, **voter))
-            .count();
+        let there = rest.iter().filter(|voter| core.net.in_contact(self.id, **voter)).count();
         if core.log.voters().any(|voter| voter == id) && there * 2 <= rest.len() {
             core.coverage.mark("operator: a removal would leave no majority");
             return Err(refused("too few of the voters that would stay can be reached"));
@@ -164,11 +150,7 @@ impl Node {
             _ => {}
         }
         if members != core.log.members {
-            let origin = Origin {
-                node: self.id,
-                life: self.life,
-                proposal: 0,
-            };
+            let origin = Origin { node: self.id, life: self.life, proposal: 0 };
             core.reshape(term, origin, members);
         }
         let (node, life) = (self.id, self.life);
@@ -218,11 +200,7 @@ impl Node {
                 self.change_begins_step(core);
             }
             None => {
-                core.coverage.mark(if told.is_some() {
-                    "operator: node added"
-                } else {
-                    "operator: node removed"
-                });
+                core.coverage.mark(if told.is_some() { "operator: node added" } else { "operator: node removed" });
                 let revision = state.revision();
                 let outcome = CommandOutcome::Done { revision };
                 self.change_ends(core, Ok(WriteReply::Outcome { outcome, revision }));

@@ -27,12 +27,8 @@ fn an_instance_is_cut_off_step_by_step() {
     reach.silent(ip(9), 40);
     reach.lose_nothing(50);
     reach.speaks(ip(9), 60);
-    let expected = [
-        (0, ReachedBy::Majority),
-        (30, ReachedBy::Minority),
-        (40, ReachedBy::Nobody),
-        (60, ReachedBy::Majority),
-    ];
+    let expected =
+        [(0, ReachedBy::Majority), (30, ReachedBy::Minority), (40, ReachedBy::Nobody), (60, ReachedBy::Majority)];
     assert_eq!(reach.timeline(ip(9)), expected);
 }
 

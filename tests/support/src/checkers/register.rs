@@ -44,10 +44,7 @@ pub enum Verdict {
 
 impl Register {
     pub fn with(value: Held) -> Self {
-        Self {
-            acknowledged: value,
-            open: Vec::new(),
-        }
+        Self { acknowledged: value, open: Vec::new() }
     }
 
     pub fn acknowledge(&mut self, value: Held) {
@@ -75,11 +72,8 @@ impl Register {
 
     /// Compares with what is there, and goes on from there.
     pub fn compare(&mut self, name: &str, found: Held, at: u64) -> Verdict {
-        let verdict = if found == self.acknowledged {
-            Verdict::Known
-        } else {
-            self.explain(name, found, |value| value == found)
-        };
+        let verdict =
+            if found == self.acknowledged { Verdict::Known } else { self.explain(name, found, |value| value == found) };
         self.acknowledged = found;
         self.open.retain(|open| open.at + LATE_MS > at);
         self.open.iter_mut().for_each(|open| open.is_old = true);
@@ -92,11 +86,7 @@ impl Register {
         match explained {
             Some(open) if open.is_old => Verdict::DoneLate,
             Some(_) => Verdict::Done,
-            None => Verdict::Lost(Lost {
-                name: name.to_owned(),
-                acknowledged,
-                found,
-            }),
+            None => Verdict::Lost(Lost { name: name.to_owned(), acknowledged, found }),
         }
     }
 }

@@ -11,11 +11,7 @@ fn an_acknowledged_write_must_be_there() {
     register.acknowledge(Some(2));
     assert_eq!(register.compare("a", Some(2), 0), Verdict::Known);
     register.acknowledge(Some(3));
-    let lost = Lost {
-        name: "a".to_owned(),
-        acknowledged: Some(3),
-        found: Some(2),
-    };
+    let lost = Lost { name: "a".to_owned(), acknowledged: Some(3), found: Some(2) };
     assert_eq!(register.compare("a", Some(2), 0), Verdict::Lost(lost));
 }
 
@@ -26,11 +22,7 @@ fn a_refusal_that_contradicts_an_acknowledged_write_is_a_loss() {
     assert_eq!(register.clone().observe("a", true), Verdict::Known);
     assert!(is_lost(&register.clone().observe("a", false)));
     register.leave_open(None, 0);
-    assert_eq!(
-        register.observe("a", false),
-        Verdict::Done,
-        "the removal without an answer"
-    );
+    assert_eq!(register.observe("a", false), Verdict::Done, "the removal without an answer");
     assert!(register.guess().is_none());
 }
 

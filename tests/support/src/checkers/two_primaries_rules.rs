@@ -1,12 +1,8 @@
 use crate::checkers::reach::ReachedBy;
 use crate::checkers::two_primaries::*;
 
-const TIMELINE: [(u64, ReachedBy); 4] = [
-    (0, ReachedBy::Majority),
-    (1_000, ReachedBy::Nobody),
-    (9_000, ReachedBy::Minority),
-    (20_000, ReachedBy::Majority),
-];
+const TIMELINE: [(u64, ReachedBy); 4] =
+    [(0, ReachedBy::Majority), (1_000, ReachedBy::Nobody), (9_000, ReachedBy::Minority), (20_000, ReachedBy::Majority)];
 
 fn excess(from: u64, to: u64, strict: bool) -> u64 {
     excess_ms(Span { from, to }, &TIMELINE, |state| match state {

@@ -4,12 +4,7 @@ use std::net::Ipv4Addr;
 use crate::checkers::writes::*;
 
 fn write(number: u32, by: u8, outcome: Outcome) -> Write {
-    Write {
-        number,
-        at: u64::from(number) * 10,
-        to: (Ipv4Addr::new(10, 0, 0, by), 6379).into(),
-        outcome,
-    }
+    Write { number, at: u64::from(number) * 10, to: (Ipv4Addr::new(10, 0, 0, by), 6379).into(), outcome }
 }
 
 #[test]

@@ -61,23 +61,14 @@ impl Book {
             places.entry(word).or_default().push(shown(&path));
             for field in 0..whole.field_count(&path) {
                 let (name, lacking) = whole.without(&path, field);
-                let word = if outcome(&lacking).is_ok() {
-                    "optional"
-                } else {
-                    "required"
-                };
+                let word = if outcome(&lacking).is_ok() { "optional" } else { "required" };
                 places.entry(word).or_default().push(format!("{}{name}", shown(&path)));
             }
         }
         for word in ["ignored", "changes", "refused", "optional", "required"] {
             let mut line = format!("  [{word}]");
             let mut seen = BTreeSet::new();
-            for place in places
-                .get(word)
-                .into_iter()
-                .flatten()
-                .filter(|place| seen.insert(*place))
-            {
+            for place in places.get(word).into_iter().flatten().filter(|place| seen.insert(*place)) {
                 if line.len() + place.len() >= WIDTH {
                     self.text += line.trim_end();
                     self.text += "\n";

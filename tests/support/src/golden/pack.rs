@@ -49,9 +49,7 @@ impl Packed {
                 head(0x90, 0xdc, self.len()).into_iter().chain(items).collect()
             }
             Self::Map(pairs) => {
-                let pairs = pairs
-                    .iter()
-                    .flat_map(|(key, value)| [key.bytes(), value.bytes()].concat());
+                let pairs = pairs.iter().flat_map(|(key, value)| [key.bytes(), value.bytes()].concat());
                 head(0x80, 0xde, self.len()).into_iter().chain(pairs).collect()
             }
         }
@@ -75,21 +73,13 @@ impl Packed {
     fn walk(&self, path: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
         let steps: Vec<(Step, &Self)> = match self {
             Self::Leaf(_) => return,
-            Self::Array(items) => items
-                .iter()
-                .enumerate()
-                .map(|(index, item)| (Step::Item(index), item))
-                .collect(),
+            Self::Array(items) => items.iter().enumerate().map(|(index, item)| (Step::Item(index), item)).collect(),
             Self::Map(pairs) => {
                 if pairs.iter().all(|(key, _)| key.name().is_some()) {
                     found.push(path.clone());
                 }
                 let step = |index, key: &Self| Step::Field(index, key.name().unwrap_or_else(|| "*".to_owned()));
-                pairs
-                    .iter()
-                    .enumerate()
-                    .map(|(index, (key, value))| (step(index, key), value))
-                    .collect()
+                pairs.iter().enumerate().map(|(index, (key, value))| (step(index, key), value)).collect()
             }
         };
         for (step, value) in steps {

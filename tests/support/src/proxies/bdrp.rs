@@ -80,12 +80,7 @@ impl Bdrp {
     pub fn new(servers: &[(&str, String)], retry_ms: u64) -> Self {
         let server = |(group, address): &(&str, String)| {
             let (pool, name) = group.split_once('-').expect("a server is named pool-server");
-            Server {
-                pool: pool.to_owned(),
-                name: name.to_owned(),
-                address: address.clone(),
-                pname: pname(address),
-            }
+            Server { pool: pool.to_owned(), name: name.to_owned(), address: address.clone(), pname: pname(address) }
         };
         Self {
             servers: servers.iter().map(server).collect(),
@@ -196,17 +191,11 @@ impl Bdrp {
             Some(Family::V4) => {}
         }
         if pname != format!("{address}:1") {
-            actions.push(Action::Warn(format!(
-                "its file says {pname} now and will not load again"
-            )));
+            actions.push(Action::Warn(format!("its file says {pname} now and will not load again")));
         }
         server.pname = pname;
         let from = std::mem::replace(&mut server.address, address.clone());
-        actions.push(Action::Moved {
-            group: server.group(),
-            from,
-            to: address,
-        });
+        actions.push(Action::Moved { group: server.group(), from, to: address });
         Ok(())
     }
 
@@ -317,11 +306,7 @@ struct Lines<'a> {
 
 impl<'a> Lines<'a> {
     fn new(reply: &'a Reply, bytes_max: usize) -> Self {
-        Self {
-            lines: Box::new(reply.lines()),
-            bytes_max,
-            read: 0,
-        }
+        Self { lines: Box::new(reply.lines()), bytes_max, read: 0 }
     }
 
     fn nth(&mut self, number: u64) -> Result<&'a [u8], Fault> {

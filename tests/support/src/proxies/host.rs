@@ -29,13 +29,7 @@ fn literals_and_localhost_resolve() {
     for host in ["::1", "fe80::1"] {
         assert_eq!(resolve(host), Some(Family::V6), "{host}");
     }
-    for host in [
-        "",
-        "no-such-host.invalid",
-        "bar,address=127.0.0.1",
-        "[::1]",
-        "1.2.3.4.5",
-    ] {
+    for host in ["", "no-such-host.invalid", "bar,address=127.0.0.1", "[::1]", "1.2.3.4.5"] {
         assert_eq!(resolve(host), None, "{host}");
     }
 }

@@ -72,10 +72,7 @@ pub struct Netease {
 impl Netease {
     /// A pool of these groups, with a list of so many sentinels.
     pub fn new(groups: &[&str], sentinels: usize, heartbeat_ms: u64) -> Self {
-        let group = |name: &&str| Group {
-            name: (*name).to_owned(),
-            address: String::new(),
-        };
+        let group = |name: &&str| Group { name: (*name).to_owned(), address: String::new() };
         let mut groups: Vec<_> = groups.iter().map(group).collect();
         groups.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
         Self {
@@ -177,10 +174,7 @@ impl Netease {
         }
         let new = cut(format!("{new_host}:{new_port}"));
         if new == group.address {
-            actions.push(Action::Warn(format!(
-                "{} stays, its connections are made anew",
-                group.name
-            )));
+            actions.push(Action::Warn(format!("{} stays, its connections are made anew", group.name)));
             return Ok(());
         }
         // The next client's request connects.
@@ -196,11 +190,7 @@ impl Netease {
 
 impl Group {
     fn moved(&mut self, to: String) -> Action {
-        Action::Moved {
-            group: self.name.clone(),
-            from: std::mem::replace(&mut self.address, to.clone()),
-            to,
-        }
+        Action::Moved { group: self.name.clone(), from: std::mem::replace(&mut self.address, to.clone()), to }
     }
 }
 
@@ -213,10 +203,7 @@ impl Double for Netease {
         self.state = State::WaitingAddr(0);
         let lookup = |group: &Group| {
             let name = &group.name;
-            format!(
-                "*3\r\n$8\r\nsentinel\r\n$23\r\nget-master-addr-by-name\r\n${}\r\n{name}\r\n",
-                name.len()
-            )
+            format!("*3\r\n$8\r\nsentinel\r\n$23\r\nget-master-addr-by-name\r\n${}\r\n{name}\r\n", name.len())
         };
         let lookups: String = self.groups.iter().map(lookup).collect();
         vec![Action::Send(lookups.into_bytes())]
@@ -267,10 +254,7 @@ impl Double for Netease {
         }
         let is_master = |group: &Group| masters.get(&group.name).copied().unwrap_or_default();
         if let Some(group) = self.groups.iter().find(|group| !is_master(group)) {
-            return vec![Action::Warn(format!(
-                "{} of {} is no master",
-                group.address, group.name
-            ))];
+            return vec![Action::Warn(format!("{} of {} is no master", group.address, group.name))];
         }
         self.state = State::WaitingPsub;
         vec![Action::Send(SUBSCRIBE.to_vec())]

@@ -62,11 +62,7 @@ enum Extent {
 
 impl Replies {
     pub fn new(null_array: NullArray) -> Self {
-        Self {
-            buffer: Vec::new(),
-            taken: 0,
-            null_array,
-        }
+        Self { buffer: Vec::new(), taken: 0, null_array }
     }
 
     /// Forgets what is there: another connection begins.
@@ -152,9 +148,7 @@ fn header(bytes: &[u8]) -> Header {
         [] | [b'\r'] => Header::More,
         [b'\r', b'\n', ..] => match std::str::from_utf8(text) {
             Ok("-1") => Header::Length(number + 3, None),
-            Ok(text) => text
-                .parse()
-                .map_or(Header::Garbage, |length| Header::Length(number + 3, Some(length))),
+            Ok(text) => text.parse().map_or(Header::Garbage, |length| Header::Length(number + 3, Some(length))),
             Err(_) => Header::Garbage,
         },
         _ => Header::Garbage,
@@ -206,10 +200,7 @@ mod tests {
             b"*3\r\n$6\r\nmaster\r\n:0\r\n*1\r\n$1\r\na\r\n",
         ];
         let stream = parts.concat();
-        assert_eq!(
-            all(&stream, NullArray::Garbage),
-            (parts.map(<[u8]>::to_vec).to_vec(), Next::More)
-        );
+        assert_eq!(all(&stream, NullArray::Garbage), (parts.map(<[u8]>::to_vec).to_vec(), Next::More));
         let mut replies = Replies::new(NullArray::Garbage);
         let mut whole = Vec::new();
         for byte in &stream {
@@ -232,10 +223,7 @@ mod tests {
     #[test]
     fn a_null_array_is_a_reply_or_garbage() {
         assert_eq!(all(b"*-1\r\n", NullArray::Garbage), (Vec::new(), Next::Garbage));
-        assert_eq!(
-            all(b"*-1\r\n", NullArray::Reply),
-            (vec![b"*-1\r\n".to_vec()], Next::More)
-        );
+        assert_eq!(all(b"*-1\r\n", NullArray::Reply), (vec![b"*-1\r\n".to_vec()], Next::More));
     }
 
     #[test]

@@ -35,9 +35,7 @@ impl SwitchMethod {
         let hosts = proxy.names.as_ref().map_or(Path::new(HOSTS_FILE), |names| &names.hosts);
         // Open the hosts file as the agent would, only to test for write access.
         let opened = OpenOptions::new().read(true).write(true).open(hosts);
-        let unwritable = opened
-            .err()
-            .map(|error| format!("cannot write {}: {error}", hosts.display()));
+        let unwritable = opened.err().map(|error| format!("cannot write {}: {error}", hosts.display()));
         // Consult the agent's status: only an actual write reveals a full disk or a name that is already taken.
         let status = read_status(&config.state_dir).ok().flatten();
         let status = status.and_then(|text| serde_json::from_slice::<AgentStatus>(text.as_bytes()).ok());

@@ -54,10 +54,7 @@ fn release_fault(shown: &str) -> Option<String> {
 async fn shown_release(proxy: &ProxyConfig, commands: &CommandRunner) -> Option<String> {
     let (RestartMethod::Restart(words) | RestartMethod::Run(words)) = &proxy.process;
     let programs = [proxy.check.first(), words.first()];
-    let program = programs
-        .into_iter()
-        .flatten()
-        .find(|program| program.ends_with("nutcracker"))?;
+    let program = programs.into_iter().flatten().find(|program| program.ends_with("nutcracker"))?;
     let job = CommandInvocation {
         args: &[program.clone(), "--version".to_owned()],
         timeout: VERSION_TIMEOUT,
@@ -147,11 +144,7 @@ impl ManagedProxy {
         // Without a process, no ring is running.
         let is_stopped = self.is_to_be_started();
         let ring = |pool: &str| {
-            if is_stopped {
-                RunningRing::Fixed
-            } else {
-                self.pools.running_ring(pool)
-            }
+            if is_stopped { RunningRing::Fixed } else { self.pools.running_ring(pool) }
         };
         if let (Ok(planned), Some(mut named)) = (Template::parse(&plan.text, ProxyKind::Nutcracker), self.named()) {
             named.give(&self.groups, &planned, table, ring);
@@ -170,10 +163,7 @@ impl ManagedProxy {
             return false;
         };
         self.assign_names(&plan, table);
-        let has_rings = self
-            .source
-            .pools()
-            .all(|pool| self.pools.running_ring(pool).fits(table));
+        let has_rings = self.source.pools().all(|pool| self.pools.running_ring(pool).fits(table));
         has_rings && self.changes_no_more_than_comments(&self.digest(&plan.text))
     }
 
@@ -187,13 +177,9 @@ impl ManagedProxy {
     /// Returns the address that a server's host name stands for, if the running proxy uses that name.
     pub(super) fn named_address(&self, server: &ProxyServer) -> Option<Address> {
         let named = self.named()?;
-        let address = *named
-            .places
-            .get(named.servers.get(&(server.pool.clone(), server.ring_name()))?)?;
+        let address = *named.places.get(named.servers.get(&(server.pool.clone(), server.ring_name()))?)?;
         let running = self.running_addresses.get(&full_name(server));
-        running
-            .is_some_and(|running| running.port == address.port)
-            .then_some(address)
+        running.is_some_and(|running| running.port == address.port).then_some(address)
     }
 
     pub(super) fn uses_names(&self) -> bool {
@@ -286,10 +272,7 @@ mod tests {
 
     #[test]
     fn names_need_twemproxy_0_4_1() {
-        assert_eq!(
-            release_fault("This is nutcracker-0.5.0 | async event backend: epoll"),
-            None
-        );
+        assert_eq!(release_fault("This is nutcracker-0.5.0 | async event backend: epoll"), None);
         assert_eq!(release_fault("This is nutcracker-0.4.1"), None);
         assert!(release_fault("This is nutcracker-0.4.0").is_some_and(|fault| fault.contains("version 0.4.0")));
         assert!(release_fault("This is nutcracker-0.3.0-rc1").is_some());

@@ -83,10 +83,7 @@ impl Observed {
     fn see_connections(&mut self, wrong: &BTreeSet<Address>, now: Instant) -> bool {
         let since = |address: &Address| (*address, self.wrong_since.get(address).copied().unwrap_or(now));
         self.wrong_since = wrong.iter().map(since).collect();
-        let lasting = self
-            .wrong_since
-            .iter()
-            .filter(|(_, since)| now.since(**since) >= STRAY_MS);
+        let lasting = self.wrong_since.iter().filter(|(_, since)| now.since(**since) >= STRAY_MS);
         let strays = lasting.filter_map(|(address, _)| Some((self.candidates.get(address)?.clone(), *address)));
         self.strays = strays.collect();
         let known = self.restarted_for.len();
@@ -102,47 +99,27 @@ impl ManagedProxy {
         if candidates.len() > FORMER_ADDRESSES_MAX {
             candidates.clear();
         }
-        let tracked = self
-            .groups
-            .groups
-            .iter()
-            .filter(|(index, _)| !self.groups.undecided.contains(index));
+        let tracked = self.groups.groups.iter().filter(|(index, _)| !self.groups.undecided.contains(index));
         // Servers that take writes come last, and so win an address: their requests fail.
         let (reading, writing): (Vec<_>, Vec<_>) =
             tracked.partition(|(index, _)| self.groups.reads.contains_key(index));
         for (index, group) in reading.into_iter().chain(writing) {
             let server = &self.template.servers()[*index];
             let name = full_name(server);
-            let members = table
-                .members
-                .get(group)
-                .into_iter()
-                .flatten()
-                .chain(self.running_addresses.get(&name));
-            candidates.extend(
-                members
-                    .copied()
-                    .chain(server.primary())
-                    .map(|address| (address, name.clone())),
-            );
+            let members = table.members.get(group).into_iter().flatten().chain(self.running_addresses.get(&name));
+            candidates.extend(members.copied().chain(server.primary()).map(|address| (address, name.clone())));
         }
     }
 
     /// Looks at the proxy's file, process and connections. Returns whether the table must be applied again.
     pub(super) async fn observe(&mut self) -> bool {
-        let listen = self
-            .template
-            .listen()
-            .filter(|_| self.running.is_some() && self.proxy.kind == ProxyKind::Nutcracker);
+        let listen =
+            self.template.listen().filter(|_| self.running.is_some() && self.proxy.kind == ProxyKind::Nutcracker);
         let Some(listen) = listen.map(str::to_owned) else {
             return false;
         };
         let expected = self.expected_addresses();
-        let suspects = self
-            .observed
-            .candidates
-            .keys()
-            .filter(|address| !expected.contains(address));
+        let suspects = self.observed.candidates.keys().filter(|address| !expected.contains(address));
         let (process, suspects) = (self.process.clone(), suspects.copied().collect());
         let looking = tokio::task::spawn_blocking(move || {
             let owner = process.find_blocking(&listen)?;
@@ -154,10 +131,7 @@ impl ManagedProxy {
         let (file, now) = (pending_file::signature(&self.proxy.output), self.clock.now());
         // A name may have moved meanwhile.
         let expected = self.expected_addresses();
-        let wrong = connected
-            .unwrap_or_default()
-            .into_keys()
-            .filter(|address| !expected.contains(address));
+        let wrong = connected.unwrap_or_default().into_keys().filter(|address| !expected.contains(address));
 
         // An edit in place is read as a template, in which a host name and its address are the same.
         let reads_edits = self.is_in_place() && !self.uses_names();
@@ -220,10 +194,7 @@ mod tests {
         assert_eq!(restarts([(Some(1), 1_000), (Some(1), 2_000)]), [false, false]);
         assert_eq!(restarts([(Some(2), 1_000), (Some(2), 2_000)]), [true, false]);
         assert_eq!(restarts([(None, 1_000), (Some(2), 2_000)]), [false, true]);
-        assert_eq!(
-            restarts([(Some(1), STARTING_MS), (Some(2), 2 * STARTING_MS)]),
-            [false, false]
-        );
+        assert_eq!(restarts([(Some(1), STARTING_MS), (Some(2), 2 * STARTING_MS)]), [false, false]);
     }
 
     #[test]

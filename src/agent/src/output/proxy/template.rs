@@ -41,22 +41,17 @@ impl<'t> ReplicaReaders<'t> {
     fn of(source: &'t Template) -> Self {
         let mut pools: BTreeMap<&str, BTreeMap<String, bool>> = BTreeMap::new();
         for server in source.servers() {
-            pools
-                .entry(&server.pool)
-                .or_default()
-                .insert(server.ring_name(), !server.replicas.is_empty());
+            pools.entry(&server.pool).or_default().insert(server.ring_name(), !server.replicas.is_empty());
         }
         Self(pools)
     }
 
     /// A server that only the cluster's pool has reads from replicas if all those of the template do.
     fn includes(&self, server: &ProxyServer) -> bool {
-        self.0
-            .get(server.pool.as_str())
-            .is_some_and(|servers| match servers.get(&server.ring_name()) {
-                Some(has_replicas) => *has_replicas,
-                None => servers.values().all(|has_replicas| *has_replicas),
-            })
+        self.0.get(server.pool.as_str()).is_some_and(|servers| match servers.get(&server.ring_name()) {
+            Some(has_replicas) => *has_replicas,
+            None => servers.values().all(|has_replicas| *has_replicas),
+        })
     }
 }
 
@@ -171,9 +166,7 @@ impl ManagedProxy {
 
     fn groups_by(&self, names: &BTreeMap<String, String>) -> ServerGroups {
         let by_name = ServerGroups::by_name(&self.template, self.proxy.kind, names);
-        by_name
-            .without(&self.pools.names.for_reads, &self.template)
-            .with_reads(&self.pools.names, &self.template)
+        by_name.without(&self.pools.names.for_reads, &self.template).with_reads(&self.pools.names, &self.template)
     }
 
     /// Maps the template's servers to groups. Servers with a shared name stay undecided until the

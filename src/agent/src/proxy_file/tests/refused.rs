@@ -49,25 +49,10 @@ fn yaml_that_the_proxies_do_not_support_is_refused() {
 #[test]
 fn invisible_characters_are_reported() {
     use ProxyKind::Nutcracker as N;
-    refused(
-        N,
-        "a:\n  listen:\u{a0} x\n  servers:\n   - 10.0.0.1:1:1 x\n",
-        2,
-        "a no-break or wide space",
-    );
+    refused(N, "a:\n  listen:\u{a0} x\n  servers:\n   - 10.0.0.1:1:1 x\n", 2, "a no-break or wide space");
     refused(N, &server("10.0.0.1:6379:1\u{a0}x"), 4, "a no-break or wide space");
-    refused(
-        N,
-        &server("10.0.0.1:6379:1 x\u{200b}\u{a0}"),
-        4,
-        "an invisible character",
-    );
-    refused(
-        N,
-        "a:\n\u{a0} listen: x\n  servers: []\n",
-        1,
-        "a no-break or wide space",
-    );
+    refused(N, &server("10.0.0.1:6379:1 x\u{200b}\u{a0}"), 4, "an invisible character");
+    refused(N, "a:\n\u{a0} listen: x\n  servers: []\n", 1, "a no-break or wide space");
     let plain = Template::parse("a: 1 # \u{2013} x\n", N).unwrap_err();
     assert_eq!(plain.to_string(), "line 1: pool 'a' has no settings");
     let listen = "\u{feff}a:\n  listen: \u{a0}x # \u{2013}\n  # \u{2013}\n  servers:\n   - ${HOST}:1:1 x\n";
@@ -80,17 +65,11 @@ fn invisible_characters_are_reported() {
 
 #[test]
 fn pools_without_servers_are_reported() {
-    let text = format!(
-        "{}b:\n  redis: true\nc:\n  groups: [g]\n  sentinels:\n   - 10.0.0.1:1 s0\n",
-        server("h:1:1 x")
-    );
+    let text = format!("{}b:\n  redis: true\nc:\n  groups: [g]\n  sentinels:\n   - 10.0.0.1:1 s0\n", server("h:1:1 x"));
     let remarks = Template::parse(&text, ProxyKind::Nutcracker).unwrap().remarks();
     let expected = [
         (5, "pool 'b' has no servers: the agent does not change it"),
-        (
-            7,
-            "pool 'c' has no servers: its proxy is Sentinel-aware and needs no agent",
-        ),
+        (7, "pool 'c' has no servers: its proxy is Sentinel-aware and needs no agent"),
     ];
     assert_eq!(remarks, expected.map(|(line, text)| (line, text.to_owned())));
 }
@@ -121,12 +100,7 @@ fn a_malformed_server_is_refused_with_its_line() {
         refused(ProxyKind::Nutcracker, &server(line), first_line, words);
     }
     let twice = "a:\n  servers:\n   - 1.1.1.1:1:1 x\n   - 1.1.1.2:1:1 y\n   - 1.1.1.3:1:1 x\n";
-    refused(
-        ProxyKind::Nutcracker,
-        twice,
-        5,
-        "'x' appears twice in pool 'a', first on line 3",
-    );
+    refused(ProxyKind::Nutcracker, twice, 5, "'x' appears twice in pool 'a', first on line 3");
 }
 
 #[test]
@@ -144,30 +118,20 @@ fn servers_that_bdrp_cannot_store_are_refused() {
     ] {
         refused(ProxyKind::Bdrp, &server(line), 4, words);
     }
-    refused(
-        ProxyKind::Bdrp,
-        &server("x 24-bytes-long-host.local:16379:1"),
-        4,
-        "longer than",
-    );
+    refused(ProxyKind::Bdrp, &server("x 24-bytes-long-host.local:16379:1"), 4, "longer than");
     bdrp(&server("x 24-bytes-long-host.local:6379:1"));
 }
 
 #[test]
 fn addresses_that_bdrp_cannot_store_are_refused() {
     let template = bdrp(BDRP);
-    for placement in [
-        to("[fe80::1]:6379"),
-        with("10.0.0.1:6379", &["10.0.0.2:6379", "[::1]:6379"]),
-    ] {
+    for placement in [to("[fe80::1]:6379"), with("10.0.0.1:6379", &["10.0.0.2:6379", "[::1]:6379"])] {
         let error = template.render(&BTreeMap::from([(0, placement)])).unwrap_err();
         assert_eq!(error.line, 4);
         assert!(error.to_string().contains("IPv6"), "{error}");
     }
     let heavy = bdrp(&server("x 1.1.1.1:1:1000000000"));
-    let error = heavy
-        .render(&BTreeMap::from([(0, to("100.100.100.100:10000"))]))
-        .unwrap_err();
+    let error = heavy.render(&BTreeMap::from([(0, to("100.100.100.100:10000"))])).unwrap_err();
     assert!(error.to_string().contains("longer than"), "{error}");
 }
 

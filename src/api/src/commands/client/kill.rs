@@ -35,19 +35,13 @@ impl Filter {
 pub(crate) fn kill(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let old_form = args.len() == 3;
     let filter = if old_form {
-        Filter {
-            address: Some(args[2].clone()),
-            ..Filter::default()
-        }
+        Filter { address: Some(args[2].clone()), ..Filter::default() }
     } else {
         parse(view, &args[2..])?
     };
     let lines = view.clients.list();
     let rows = lines.lines().map(Row::parse);
-    let mut ids: Vec<u64> = rows
-        .filter(|row| filter.takes(row, session.id))
-        .map(|row| row.id)
-        .collect();
+    let mut ids: Vec<u64> = rows.filter(|row| filter.takes(row, session.id)).map(|row| row.id).collect();
     let reply = match ids.len() {
         0 if old_form => return Err(Reply::error(errors::NO_SUCH_CLIENT)),
         _ if old_form => Reply::OK,
@@ -55,11 +49,7 @@ pub(crate) fn kill(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
     };
     let all = ids.len();
     ids.retain(|id| *id != session.id);
-    let then = if ids.len() < all {
-        Effect::Close(reply)
-    } else {
-        Effect::Reply(reply)
-    };
+    let then = if ids.len() < all { Effect::Close(reply) } else { Effect::Reply(reply) };
     if ids.is_empty() {
         return Ok(then);
     }
@@ -68,10 +58,7 @@ pub(crate) fn kill(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Re
 
 /// Parses option-value pairs. If an option is repeated, the last value wins.
 fn parse(view: &View<'_>, mut options: &[Bytes]) -> Result<Filter, Reply> {
-    let mut filter = Filter {
-        spares_me: true,
-        ..Filter::default()
-    };
+    let mut filter = Filter { spares_me: true, ..Filter::default() };
     while let [option, rest @ ..] = options {
         let [value, rest @ ..] = rest else {
             return Err(Reply::error(errors::SYNTAX));

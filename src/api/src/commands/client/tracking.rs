@@ -52,12 +52,7 @@ impl Tracking {
     }
 
     fn flags(&self) -> Vec<&'static str> {
-        let Modes {
-            broadcast,
-            opt_in,
-            opt_out,
-            no_loop,
-        } = self.modes;
+        let Modes { broadcast, opt_in, opt_out, no_loop } = self.modes;
         let flags = [
             (true, "on"),
             (broadcast, "bcast"),
@@ -67,11 +62,7 @@ impl Tracking {
             (opt_out && self.caches_next, "caching-no"),
             (no_loop, "noloop"),
         ];
-        flags
-            .into_iter()
-            .filter(|(set, _)| *set)
-            .map(|(_, name)| name)
-            .collect()
+        flags.into_iter().filter(|(set, _)| *set).map(|(_, name)| name).collect()
     }
 }
 
@@ -152,11 +143,7 @@ fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Options, Reply> {
 }
 
 fn turned_on(before: Option<&Tracking>, options: Options) -> Result<Tracking, Reply> {
-    let Options {
-        redirect,
-        modes,
-        prefixes,
-    } = options;
+    let Options { redirect, modes, prefixes } = options;
     let refuse = |text: &'static str| Err(Reply::error(text));
     if !modes.broadcast && !prefixes.is_empty() {
         return refuse(errors::TRACKING_PREFIX_WITHOUT_BCAST);
@@ -186,12 +173,7 @@ fn turned_on(before: Option<&Tracking>, options: Options) -> Result<Tracking, Re
     if nothing_said {
         known.insert(Bytes::new());
     }
-    Ok(Tracking {
-        redirect,
-        modes,
-        prefixes: known,
-        caches_next: false,
-    })
+    Ok(Tracking { redirect, modes, prefixes: known, caches_next: false })
 }
 
 /// Checks that no prefix is a prefix of another.

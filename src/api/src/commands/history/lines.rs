@@ -46,10 +46,7 @@ fn changes(changed: &OperatorChange, full: bool) -> Vec<String> {
         values = rest;
     }
     if changed.left_out > 0 {
-        lines.push(format!(
-            "~ and {} more, too many to record",
-            count(changed.left_out, "change")
-        ));
+        lines.push(format!("~ and {} more, too many to record", count(changed.left_out, "change")));
     }
     lines
 }
@@ -79,20 +76,12 @@ fn change(value: &ChangedValue, names: &[&Arc<str>], full: bool) -> String {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     };
-    if is_whole {
-        format!("{mark} {subject}: {named}")
-    } else {
-        format!("{mark} {subject}: {what} ({named})")
-    }
+    if is_whole { format!("{mark} {subject}: {named}") } else { format!("{mark} {subject}: {what} ({named})") }
 }
 
 fn what(value: &ChangedValue) -> String {
     let is_of_cluster = value.kind == ObjectKind::Cluster;
-    let option = if is_of_cluster {
-        cluster_term(&value.option)
-    } else {
-        &value.option
-    };
+    let option = if is_of_cluster { cluster_term(&value.option) } else { &value.option };
     let shown = |text: &str| readable(if is_of_cluster { cluster_term(text) } else { text });
     let texts = (value.before.as_deref().map(shown), value.after.as_deref().map(shown));
     match (texts, value.change_kind()) {
@@ -149,9 +138,7 @@ fn switch(switched: &SwitchRecord) -> String {
         return format!("! group {group}: {from} was not replaced ({kind}), aborted{after}: {fault}");
     }
     let was_replica = lost.as_ref().is_some_and(|lost| lost.loss.is_of_replica());
-    let lost = lost
-        .as_ref()
-        .map(|lost| text::format_loss_with_verdict(&lost.loss, lost.confirmed));
+    let lost = lost.as_ref().map(|lost| text::format_loss_with_verdict(&lost.loss, lost.confirmed));
     if *switched_kind == SwitchKind::Stray {
         let lost = lost.unwrap_or_default();
         let what = match *to == Some(*from) {

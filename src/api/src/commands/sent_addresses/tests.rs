@@ -25,16 +25,7 @@ fn fleet(names: &[&str]) -> State {
 
 fn monitor(state: &mut State, name: &str, primary: Address) {
     let name = GroupName::new(name).unwrap();
-    done(
-        state,
-        Command::Monitor {
-            host: None,
-            name,
-            primary,
-            quorum: 1,
-            settings: Vec::new(),
-        },
-    );
+    done(state, Command::Monitor { host: None, name, primary, quorum: 1, settings: Vec::new() });
 }
 
 fn remove(state: &mut State, name: &str) {
@@ -45,32 +36,12 @@ fn remove(state: &mut State, name: &str) {
 fn switch(state: &mut State, name: &str, to: Address) {
     let group = state.group_named(name).unwrap().clone();
     let run_id = RunId::new(to.to_string());
-    let member = Member {
-        run_id: Some(run_id.clone()),
-        synced: true,
-        ..Member::default()
-    };
-    let learn = Command::Learn {
-        group: group.id,
-        on: group.version,
-        members: BTreeMap::from([(to, member)]),
-    };
+    let member = Member { run_id: Some(run_id.clone()), synced: true, ..Member::default() };
+    let learn = Command::Learn { group: group.id, on: group.version, members: BTreeMap::from([(to, member)]) };
     done(state, learn);
     let on = state.group(group.id).unwrap().version;
-    let proof = SwitchProof {
-        run_id,
-        lineage: None,
-        fork: None,
-    };
-    done(
-        state,
-        Command::Adopt {
-            group: group.id,
-            on,
-            primary: to,
-            proof,
-        },
-    );
+    let proof = SwitchProof { run_id, lineage: None, fork: None };
+    done(state, Command::Adopt { group: group.id, on, primary: to, proof });
 }
 
 fn look_up(told: &mut SentAddresses, state: &State, name: &str) {
@@ -112,10 +83,7 @@ fn what_moved_is_told_once_and_in_the_order_of_the_log() {
         switch(&mut state, name, at(port));
     }
     let news = moved(&mut told, &state, SwitchFilter::Nothing);
-    assert_eq!(
-        news,
-        ["a-1 10.0.0.1 6379 10.0.0.1 7003", "b-1 10.0.0.1 6380 10.0.0.1 7004"]
-    );
+    assert_eq!(news, ["a-1 10.0.0.1 6379 10.0.0.1 7003", "b-1 10.0.0.1 6380 10.0.0.1 7004"]);
     told.subscriptions_changed();
     assert!(moved(&mut told, &state, SwitchFilter::Nothing).is_empty());
 }
@@ -143,10 +111,7 @@ fn a_name_that_came_back_elsewhere_is_told_from_what_is_known() {
     remove(&mut state, "a-1");
     assert!(moved(&mut told, &state, SwitchFilter::Nothing).is_empty());
     monitor(&mut state, "a-1", at(7001));
-    assert_eq!(
-        moved(&mut told, &state, SwitchFilter::Nothing),
-        ["a-1 10.0.0.1 6379 10.0.0.1 7001"]
-    );
+    assert_eq!(moved(&mut told, &state, SwitchFilter::Nothing), ["a-1 10.0.0.1 6379 10.0.0.1 7001"]);
 }
 
 #[test]
@@ -161,10 +126,7 @@ fn a_name_that_came_back_between_list_and_subscription_is_told_to_an_old_proxy()
     }
     let mut other = SentAddresses::default();
     other.record_list_sent(&state);
-    assert_eq!(
-        moved(&mut told, &state, SwitchFilter::BySignature),
-        ["a-1 10.0.0.1 7001 10.0.0.1 7001"]
-    );
+    assert_eq!(moved(&mut told, &state, SwitchFilter::BySignature), ["a-1 10.0.0.1 7001 10.0.0.1 7001"]);
     assert!(moved(&mut told, &state, SwitchFilter::BySignature).is_empty());
     assert!(moved(&mut other, &state, SwitchFilter::Nothing).is_empty(), "no proxy");
 }
@@ -179,10 +141,7 @@ fn a_name_that_was_looked_up_in_vain_is_the_only_one_that_concerns_its_proxy() {
     }
     monitor(&mut state, "b-1", at(7000));
     switch(&mut state, "b-1", at(7001));
-    assert!(
-        moved(&mut told, &state, SwitchFilter::Always).is_empty(),
-        "it was told no address"
-    );
+    assert!(moved(&mut told, &state, SwitchFilter::Always).is_empty(), "it was told no address");
     // An invalid name is not stored, but still marks the client as one that looks groups up by name.
     let mut told = SentAddresses::default();
     told.record_failed_lookup(&state, b"no name");
@@ -216,9 +175,7 @@ fn names_that_begin_with_one_another_are_found_once() {
     }
     assert_eq!(told.take_prefix_collision(), None);
     look_up(&mut told, &state, "shard1");
-    let pair = told
-        .take_prefix_collision()
-        .map(|(short, long)| [short.to_string(), long.to_string()]);
+    let pair = told.take_prefix_collision().map(|(short, long)| [short.to_string(), long.to_string()]);
     assert_eq!(pair, Some(["shard1".to_owned(), "shard10".to_owned()]));
     look_up(&mut told, &state, "shard1");
     assert_eq!(told.take_prefix_collision(), None);

@@ -5,16 +5,9 @@ use crate::commands::acl;
 use crate::commands::spec::Run::Plain;
 use crate::commands::spec::{Spec, help};
 
-const ACL_ROW: Spec = Spec {
-    since: "6.0.0",
-    group: "server",
-    ..EARLY_ROW
-};
+const ACL_ROW: Spec = Spec { since: "6.0.0", group: "server", ..EARLY_ROW };
 
-const ACL_ADMIN_ROW: Spec = Spec {
-    flags: ADMIN,
-    ..ACL_ROW
-};
+const ACL_ADMIN_ROW: Spec = Spec { flags: ADMIN, ..ACL_ROW };
 
 pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
@@ -56,13 +49,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         run: Plain(acl::get_user),
         ..ACL_ADMIN_ROW
     },
-    Spec {
-        name: "acl|help",
-        flags: &["loading", "stale"],
-        summary: "This text.",
-        run: Plain(help),
-        ..ACL_ROW
-    },
+    Spec { name: "acl|help", flags: &["loading", "stale"], summary: "This text.", run: Plain(help), ..ACL_ROW },
     Spec {
         name: "acl|list",
         summary: "The users, as a configuration file has them.",
@@ -106,10 +93,5 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         run: Plain(acl::users),
         ..ACL_ADMIN_ROW
     },
-    Spec {
-        name: "acl|whoami",
-        summary: "The user of this connection.",
-        run: Plain(acl::who_am_i),
-        ..ACL_ROW
-    },
+    Spec { name: "acl|whoami", summary: "The user of this connection.", run: Plain(acl::who_am_i), ..ACL_ROW },
 ]);

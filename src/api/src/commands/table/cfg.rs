@@ -22,17 +22,11 @@ pub(super) const CONTAINER: Spec = Spec {
 
 const CFG_ROW: Spec = CONTAINER;
 
-const EARLY_ROW: Spec = Spec {
-    may_run_early: true,
-    ..CFG_ROW
-};
+const EARLY_ROW: Spec = Spec { may_run_early: true, ..CFG_ROW };
 
 /// Template for commands that read the replicated state, which may be stale until the node has
 /// caught up.
-const STATE_ROW: Spec = Spec {
-    flags: &["admin"],
-    ..CFG_ROW
-};
+const STATE_ROW: Spec = Spec { flags: &["admin"], ..CFG_ROW };
 
 pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
@@ -140,12 +134,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         run: List(ListKind::Settings, groups::groups),
         ..CFG_ROW
     },
-    Spec {
-        name: "cfg|help",
-        summary: "This text.",
-        run: Plain(help),
-        ..EARLY_ROW
-    },
+    Spec { name: "cfg|help", summary: "This text.", run: Plain(help), ..EARLY_ROW },
     Spec {
         name: "cfg|history",
         usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [AFTER <revision>] [SINCE <ms>] [FULL] [JSON]",
@@ -243,12 +232,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         run: Plain(cfg::node),
         ..EARLY_ROW
     },
-    Spec {
-        name: "cfg|nodes",
-        summary: "Lists the nodes of the cluster.",
-        run: Plain(cfg::nodes),
-        ..EARLY_ROW
-    },
+    Spec { name: "cfg|nodes", summary: "Lists the nodes of the cluster.", run: Plain(cfg::nodes), ..EARLY_ROW },
     Spec {
         name: "cfg|plan",
         usage: "<document> [<document> ...]",

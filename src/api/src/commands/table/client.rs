@@ -6,11 +6,7 @@ use crate::commands::client::{kill, tracking};
 use crate::commands::spec::Run::Plain;
 use crate::commands::spec::{Spec, help};
 
-const CLIENT_ROW: Spec = Spec {
-    categories: CONNECTION,
-    keeps_caching: true,
-    ..EARLY_ROW
-};
+const CLIENT_ROW: Spec = Spec { categories: CONNECTION, keeps_caching: true, ..EARLY_ROW };
 
 pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {

@@ -20,19 +20,10 @@ pub(super) const CONTAINER: Spec = Spec {
     ..EARLY_ROW
 };
 
-const COMMAND_ROW: Spec = Spec {
-    name: "",
-    tips: &[],
-    ..CONTAINER
-};
+const COMMAND_ROW: Spec = Spec { name: "", tips: &[], ..CONTAINER };
 
 pub(super) const REQUESTS: &[Spec] = &counted([
-    Spec {
-        name: "command|count",
-        summary: "How many requests there are.",
-        run: Plain(command::count),
-        ..COMMAND_ROW
-    },
+    Spec { name: "command|count", summary: "How many requests there are.", run: Plain(command::count), ..COMMAND_ROW },
     Spec {
         name: "command|docs",
         tips: NO_ORDER,
@@ -59,13 +50,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         run: Plain(command::get_keys),
         ..COMMAND_ROW
     },
-    Spec {
-        name: "command|help",
-        summary: "This text.",
-        since: "5.0.0",
-        run: Plain(help),
-        ..COMMAND_ROW
-    },
+    Spec { name: "command|help", summary: "This text.", since: "5.0.0", run: Plain(help), ..COMMAND_ROW },
     Spec {
         name: "command|info",
         tips: NO_ORDER,

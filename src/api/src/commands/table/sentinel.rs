@@ -16,16 +16,10 @@ pub(super) const CONTAINER: Spec = Spec {
     ..ROW
 };
 
-const SENTINEL_ROW: Spec = Spec {
-    keeps_list_line: true,
-    ..CONTAINER
-};
+const SENTINEL_ROW: Spec = Spec { keeps_list_line: true, ..CONTAINER };
 
 /// Template for commands whose reply is correct even before the node has caught up.
-const EARLY_ROW: Spec = Spec {
-    may_run_early: true,
-    ..SENTINEL_ROW
-};
+const EARLY_ROW: Spec = Spec { may_run_early: true, ..SENTINEL_ROW };
 
 pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {

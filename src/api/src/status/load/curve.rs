@@ -52,10 +52,7 @@ fn unpack(packed: u16) -> u64 {
 
 impl LoadSeries {
     pub(super) fn with_hour() -> Self {
-        Self {
-            now: Load::default(),
-            minutes: Some(Box::new([[0; 3]; MINUTES as usize])),
-        }
+        Self { now: Load::default(), minutes: Some(Box::new([[0; 3]; MINUTES as usize])) }
     }
 
     /// Averages a sample into the last of `minutes`, which already has `earlier` samples. The
@@ -89,11 +86,7 @@ impl LoadByMinute {
             }
         }
         let [requests_per_second, clients, memory_used] = sums;
-        Self {
-            requests_per_second,
-            clients,
-            memory_used,
-        }
+        Self { requests_per_second, clients, memory_used }
     }
 }
 

@@ -73,11 +73,7 @@ pub struct PoolLoad {
 }
 
 fn named(name: &impl ToString, load: Load) -> NamedLoad {
-    NamedLoad {
-        name: name.to_string(),
-        server: String::new(),
-        load,
-    }
+    NamedLoad { name: name.to_string(), server: String::new(), load }
 }
 
 /// Returns the top `few` items, ranked by `by`.
@@ -121,9 +117,7 @@ impl LoadHistory {
             }
         };
         let hosts = hosts.iter().map(|(host, curve)| (*host, curve.now));
-        let fullest = most(hosts, OTHERS_LISTED, |load| {
-            (load.memory.percent(), load.memory.memory_used)
-        });
+        let fullest = most(hosts, OTHERS_LISTED, |load| (load.memory.percent(), load.memory.memory_used));
         LoadReport {
             source: sources.source(),
             load: Load::sum(curves.iter().map(|curve| curve.now)),
@@ -170,9 +164,6 @@ impl LoadHistory {
 
 impl super::Server<'_> {
     fn named(&self) -> NamedLoad {
-        NamedLoad {
-            server: self.name.clone(),
-            ..named(&self.group.name, self.curve.now)
-        }
+        NamedLoad { server: self.name.clone(), ..named(&self.group.name, self.curve.now) }
     }
 }

@@ -55,10 +55,7 @@ impl Sample {
             return Load::default();
         };
         let mut load = Load {
-            memory: MemoryUse {
-                memory_used: info.memory.used,
-                memory_limit: info.memory.limit,
-            },
+            memory: MemoryUse { memory_used: info.memory.used, memory_limit: info.memory.limit },
             ..Load::default()
         };
         if !is_down {
@@ -80,11 +77,8 @@ impl LoadHistory {
     }
 
     pub fn sample(&mut self, sources: &StatusInput<'_>) {
-        let mut sample = Sample {
-            last: std::mem::take(&mut self.counters),
-            counters: BTreeMap::new(),
-            hosts: BTreeMap::new(),
-        };
+        let mut sample =
+            Sample { last: std::mem::take(&mut self.counters), counters: BTreeMap::new(), hosts: BTreeMap::new() };
         let mut groups = BTreeMap::new();
         sources.each_group(|group, seen| {
             for (address, sighting) in seen {
@@ -135,19 +129,11 @@ impl SampledMinutes {
         curves.retain(|key, _| loads.contains_key(key));
         for (key, load) in loads {
             let has_room = curves.len() < with_hour;
-            let curve = curves.entry(key).or_insert_with(|| {
-                if has_room {
-                    LoadSeries::with_hour()
-                } else {
-                    LoadSeries::default()
-                }
-            });
+            let curve = curves
+                .entry(key)
+                .or_insert_with(|| if has_room { LoadSeries::with_hour() } else { LoadSeries::default() });
             // Discard the empty samples from before the first INFO reply: they would show as a dip in the mean.
-            let earlier = if curve.now.memory.memory_used == 0 {
-                0
-            } else {
-                self.earlier
-            };
+            let earlier = if curve.now.memory.memory_used == 0 { 0 } else { self.earlier };
             curve.add(load, self.minutes.clone(), earlier);
         }
     }

@@ -13,10 +13,7 @@ struct Watch {
 
 impl Watch {
     fn new() -> Self {
-        let mut watch = Self {
-            bench: MockCluster::new(),
-            loads: LoadHistory::default(),
-        };
+        let mut watch = Self { bench: MockCluster::new(), loads: LoadHistory::default() };
         (1..=6).for_each(|node| watch.bench.info(node).uptime_s = 1_000);
         watch.pass(0, 0);
         watch
@@ -41,10 +38,7 @@ fn each_minute_has_the_mean_of_its_samples() {
     [900, 900, 600].into_iter().for_each(|rate| watch.pass(20, rate));
     let report = watch.report(&LoadScope::Fleet);
     assert_eq!(report.hour.requests_per_second, [100, 800]);
-    assert_eq!(
-        (report.load.requests_per_second, report.load.memory.memory_used),
-        (600, 3_000_000)
-    );
+    assert_eq!((report.load.requests_per_second, report.load.memory.memory_used), (600, 3_000_000));
     assert_eq!(watch.report(&LoadScope::Group("carts".into())).hour, report.hour);
 }
 
@@ -52,18 +46,9 @@ fn each_minute_has_the_mean_of_its_samples() {
 fn a_curve_has_the_last_hour_also_after_a_standstill() {
     let mut watch = Watch::new();
     (1..=70).for_each(|minute| watch.pass(60, minute));
-    assert_eq!(
-        watch.report(&LoadScope::Fleet).hour.requests_per_second,
-        Vec::from_iter(11..=70)
-    );
+    assert_eq!(watch.report(&LoadScope::Fleet).hour.requests_per_second, Vec::from_iter(11..=70));
     watch.pass(180, 5);
-    assert!(
-        watch
-            .report(&LoadScope::Fleet)
-            .hour
-            .requests_per_second
-            .ends_with(&[70, 5, 5, 5])
-    );
+    assert!(watch.report(&LoadScope::Fleet).hour.requests_per_second.ends_with(&[70, 5, 5, 5]));
 }
 
 #[test]
@@ -86,10 +71,7 @@ fn a_host_has_all_its_instances_and_a_dead_primary_only_its_memory() {
     watch.bench.kill(1);
     watch.pass(10, 500);
     let load = watch.report(&LoadScope::Fleet).load;
-    assert_eq!(
-        (load.requests_per_second, load.clients, load.memory.memory_used),
-        (0, 20, 3_000_000)
-    );
+    assert_eq!((load.requests_per_second, load.clients, load.memory.memory_used), (0, 20, 3_000_000));
 }
 
 #[test]

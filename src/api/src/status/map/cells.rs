@@ -90,12 +90,7 @@ pub(super) fn hosts<'a>(sources: &StatusInput<'a>) -> (BTreeMap<IpAddr, MapHost<
     let (zones, mut hosts) = (Zones::of(state), BTreeMap::new());
     for cell in cells {
         let host = cell.address.ip;
-        let empty = || MapHost {
-            host,
-            zone: zones.of_ip(host),
-            drained: state.is_drained(host),
-            cells: Vec::new(),
-        };
+        let empty = || MapHost { host, zone: zones.of_ip(host), drained: state.is_drained(host), cells: Vec::new() };
         hosts.entry(host).or_insert_with(empty).cells.push(cell);
     }
     (hosts, suspects)
@@ -144,10 +139,7 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapshot) -> Vec<C
         address,
         name: cluster.name.as_str(),
         state,
-        links: Links {
-            shard,
-            ..Links::default()
-        },
+        links: Links { shard, ..Links::default() },
     };
     let seen = picture.nodes.iter().map(|(id, node)| {
         let primary = node.shard.and_then(|shard| picture.primary(shard));
@@ -167,17 +159,11 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapshot) -> Vec<C
         };
         cell(node.address, state, node.shard)
     });
-    let recorded = cluster
-        .nodes
-        .values()
-        .map(|node| (node.address, CellState::Unknown, node.shard));
+    let recorded = cluster.nodes.values().map(|node| (node.address, CellState::Unknown, node.shard));
     let spares = cluster.spares().map(|address| (address, CellState::Spare, None));
     let pictured = BTreeSet::from_iter(picture.nodes.values().map(|node| node.address));
-    let unseen = recorded
-        .chain(spares)
-        .filter(|(address, ..)| !pictured.contains(address));
-    seen.chain(unseen.map(|(address, state, shard)| cell(address, state, shard)))
-        .collect()
+    let unseen = recorded.chain(spares).filter(|(address, ..)| !pictured.contains(address));
+    seen.chain(unseen.map(|(address, state, shard)| cell(address, state, shard))).collect()
 }
 
 /// The zones and keepers shown on the map.
@@ -191,10 +177,7 @@ pub(super) struct MapLocations<'a> {
 
 pub(super) fn places(state: &State) -> MapLocations<'_> {
     let (zones, regions) = (Zones::of(state), Regions::of(state));
-    let regions = regions
-        .into_iter()
-        .flat_map(Regions::names)
-        .chain(std::iter::repeat(""));
+    let regions = regions.into_iter().flat_map(Regions::names).chain(std::iter::repeat(""));
     let keepers = BTreeSet::from_iter(state.groups().filter_map(|group| group.keeper));
     MapLocations {
         zones: zones.names().zip(regions).collect(),

@@ -37,52 +37,29 @@ enum MoveKind {
 
 impl<'a> Move<'a> {
     fn running(name: &'a str, kind: MoveKind, from: Address, to: Address) -> Self {
-        Self {
-            name,
-            kind,
-            from,
-            to,
-            running: true,
-        }
+        Self { name, kind, from, to, running: true }
     }
 
     fn ended(name: &'a str, kind: MoveKind, from: Address, to: Address) -> Self {
-        Self {
-            running: false,
-            ..Self::running(name, kind, from, to)
-        }
+        Self { running: false, ..Self::running(name, kind, from, to) }
     }
 }
 
 pub(super) fn moves<'a>(sources: &StatusInput<'a>) -> Vec<Move<'a>> {
     let state = sources.state;
     let mut moves = Vec::from_iter(state.groups().filter_map(|group| open_failover(group)));
-    moves.extend(
-        state
-            .splits()
-            .filter_map(|(_, half, split)| parting(state, half.as_str(), split)),
-    );
+    moves.extend(state.splits().filter_map(|(_, half, split)| parting(state, half.as_str(), split)));
     for cluster in state.redis_clusters() {
         let picture = sources.sightings.redis_cluster(&cluster.name);
-        moves.extend(
-            in_redis_cluster(cluster, &picture.unwrap_or_default())
-                .into_iter()
-                .flatten(),
-        );
+        moves.extend(in_redis_cluster(cluster, &picture.unwrap_or_default()).into_iter().flatten());
     }
     let records = state.history().before(Revision::MAX);
     for (_, record) in records.take_while(|(_, record)| sources.times.log.0.saturating_sub(record.at.0) < SHOWN_MS) {
         match &record.what {
             HistoryEvent::Switched(switched) => {
                 let has_failed = matches!(switched.kind, SwitchKind::Automatic | SwitchKind::Emptied);
-                let kind = if has_failed {
-                    MoveKind::Failover
-                } else {
-                    MoveKind::Planned
-                };
-                let to = switched
-                    .to
-                    .filter(|_| switched.fault.is_none() && switched.kind != SwitchKind::Stray);
+                let kind = if has_failed { MoveKind::Failover } else { MoveKind::Planned };
+                let to = switched.to.filter(|_| switched.fault.is_none() && switched.kind != SwitchKind::Stray);
                 moves.extend(to.map(|to| Move::ended(switched.group.as_str(), kind, switched.from, to)));
             }
             HistoryEvent::Changed(changed) => moves.extend(changed.values.iter().filter_map(elected)),
@@ -93,17 +70,8 @@ pub(super) fn moves<'a>(sources: &StatusInput<'a>) -> Vec<Move<'a>> {
 
 fn open_failover(group: &Group) -> Option<Move<'_>> {
     let failover = group.failover.as_ref().filter(|failover| failover.is_undecided())?;
-    let kind = if failover.kind.is_planned() {
-        MoveKind::Planned
-    } else {
-        MoveKind::Failover
-    };
-    Some(Move::running(
-        group.name.as_str(),
-        kind,
-        failover.old_primary,
-        failover.candidate,
-    ))
+    let kind = if failover.kind.is_planned() { MoveKind::Planned } else { MoveKind::Failover };
+    Some(Move::running(group.name.as_str(), kind, failover.old_primary, failover.candidate))
 }
 
 fn parting<'a>(state: &'a State, half: &str, split: &'a Split) -> Option<Move<'a>> {
@@ -119,18 +87,9 @@ fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &RedisClusterSnapsho
     let primary = |shard| Some(picture.primary(shard)?.1.address);
     let promotion = || {
         let moving = work.moving.as_ref()?;
-        let kind = if moving.kind == PromotionKind::Planned {
-            MoveKind::Planned
-        } else {
-            MoveKind::Failover
-        };
+        let kind = if moving.kind == PromotionKind::Planned { MoveKind::Planned } else { MoveKind::Failover };
         let to = picture.nodes.get(&moving.to)?.address;
-        Some(Move::running(
-            name,
-            kind,
-            primary(moving.shard).filter(|from| *from != to)?,
-            to,
-        ))
+        Some(Move::running(name, kind, primary(moving.shard).filter(|from| *from != to)?, to))
     };
     let slots = || {
         let slots = work.slots.as_ref()?;
@@ -150,9 +109,6 @@ fn elected(value: &ChangedValue) -> Option<Move<'_>> {
         ChangeKind::Object | ChangeKind::Reset | ChangeKind::Value => return None,
     };
     let name = value.names.first()?;
-    let (from, to) = (
-        value.before.as_ref()?.parse().ok()?,
-        value.after.as_ref()?.parse().ok()?,
-    );
+    let (from, to) = (value.before.as_ref()?.parse().ok()?, value.after.as_ref()?.parse().ok()?);
     Some(Move::ended(name, kind, from, to))
 }

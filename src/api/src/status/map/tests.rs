@@ -25,25 +25,16 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
     let (mut map, mut bench) = (MapCache::default(), MockCluster::new());
     let first = read(&mut map, &bench, &Value::Null);
     assert_eq!(first["whole"], true);
-    assert_eq!(
-        states(&first),
-        [["primary"; 3].as_slice(), &["replica"; 3], &["spare"; 2]].concat()
-    );
+    assert_eq!(states(&first), [["primary"; 3].as_slice(), &["replica"; 3], &["spare"; 2]].concat());
 
     bench.advance(1_000);
     let same = read(&mut map, &bench, &first);
-    assert_eq!(
-        (&same["picture"], &same["hosts"], &same["places"]),
-        (&first["picture"], &json!([]), &Value::Null)
-    );
+    assert_eq!((&same["picture"], &same["hosts"], &same["places"]), (&first["picture"], &json!([]), &Value::Null));
 
     bench.kill(4);
     bench.advance(10_000);
     let later = read(&mut map, &bench, &first);
-    assert_eq!(
-        (&later["whole"], later["hosts"].as_array().unwrap().len()),
-        (&json!(false), 1)
-    );
+    assert_eq!((&later["whole"], later["hosts"].as_array().unwrap().len()), (&json!(false), 1));
     assert!(states(&later).contains(&"down"));
 
     // A restarted node reuses version numbers, so a snapshot id from before the restart must get the whole map.
@@ -83,10 +74,7 @@ fn a_new_primary_is_shown_for_a_minute() {
     bench.promote(4, 1);
     bench.advance(1_000);
     let moved = read(&mut map, &bench, &Value::Null);
-    assert_eq!(
-        moved["moves"],
-        json!([{"name": "carts", "kind": "failover", "from": at(1), "to": at(4)}])
-    );
+    assert_eq!(moved["moves"], json!([{"name": "carts", "kind": "failover", "from": at(1), "to": at(4)}]));
     bench.advance(60_000);
     assert_eq!(read(&mut map, &bench, &moved)["moves"], json!([]));
 }

@@ -18,23 +18,13 @@ impl Findings<'_> {
             let is_moving = input.cluster.work.moving.iter().any(|moving| moving.shard == shard);
             if !reasons.is_empty() && !is_moving {
                 let text = format!("refuses writes at {}: {}", primary.address, reasons.join("; "));
-                self.problem(
-                    Problem::RefusesWrites,
-                    "shards refuse writes",
-                    format!("shard {shard}"),
-                    text,
-                );
+                self.problem(Problem::RefusesWrites, "shards refuse writes", format!("shard {shard}"), text);
             }
             for (_, replica) in picture.replicas(shard) {
                 if let Some(missing) = dropped_keys(picture, replica) {
                     let address = replica.address;
                     let text = format!("{missing}. To force a full resync: cfgserver redis-cluster replace {address}");
-                    self.problem(
-                        Problem::MissingKeys,
-                        "replicas are missing keys",
-                        format!("node {address}"),
-                        text,
-                    );
+                    self.problem(Problem::MissingKeys, "replicas are missing keys", format!("node {address}"), text);
                 }
             }
         }
@@ -50,24 +40,14 @@ impl Findings<'_> {
     /// Reports nodes that another Redis Cluster of the fleet has too.
     fn shared_nodes(&mut self) {
         let cluster = self.input.cluster;
-        for other in self
-            .input
-            .state
-            .redis_clusters()
-            .filter(|other| other.name != cluster.name)
-        {
+        for other in self.input.state.redis_clusters().filter(|other| other.name != cluster.name) {
             let shared = cluster.nodes.keys().filter(|id| other.nodes.contains_key(id)).count() as u64;
             if shared > 0 {
                 let text = format!(
                     "also in {}: the two Redis Clusters have merged and are deleting each other's keys. Restore both from backups",
                     other.name
                 );
-                self.problem(
-                    Problem::Merged,
-                    "Redis Clusters have merged",
-                    count(shared, "node"),
-                    text,
-                );
+                self.problem(Problem::Merged, "Redis Clusters have merged", count(shared, "node"), text);
             }
         }
     }
@@ -77,10 +57,7 @@ impl Findings<'_> {
         // Compare a replica only with its own primary: some deployments enable persistence on replicas only.
         let nodes = picture.nodes.iter().filter_map(|(id, node)| {
             let compared = Some(node.shard?).filter(|_| !picture.is_primary(id));
-            Some((
-                format!("node {}", node.address),
-                settings_warning(input, node.report()?, compared)?,
-            ))
+            Some((format!("node {}", node.address), settings_warning(input, node.report()?, compared)?))
         });
         let spares = input.cluster.spares().filter_map(|spare| {
             let its = picture.outside.get(&spare)?.as_deref().ok()?;
@@ -92,14 +69,11 @@ impl Findings<'_> {
         if picture.has_unread_users && input.cluster.spares().next().is_some() {
             self.note("cluster-setting", "spares".to_owned(), UNREAD_USERS.to_owned());
         }
-        let ephemeral = picture
-            .primaries()
-            .filter_map(|(.., node)| node.report())
-            .filter(|its| {
-                let info = &its.instance_info;
-                let is_cache = info.memory.evicts && info.memory.limit > 0;
-                info.aof == AofState::Off && its.settings.has_save_points == Some(false) && info.keys > 0 && !is_cache
-            });
+        let ephemeral = picture.primaries().filter_map(|(.., node)| node.report()).filter(|its| {
+            let info = &its.instance_info;
+            let is_cache = info.memory.evicts && info.memory.limit > 0;
+            info.aof == AofState::Off && its.settings.has_save_points == Some(false) && info.keys > 0 && !is_cache
+        });
         let ephemeral = ephemeral.count() as u64;
         if ephemeral > 0 {
             let text = "no persistence: a primary that restarts within cluster-node-timeout also empties its replicas";

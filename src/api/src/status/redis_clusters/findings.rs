@@ -58,12 +58,7 @@ pub(super) struct Findings<'a> {
 
 /// Returns a Redis Cluster's problems, worst first, and its notes.
 pub(super) fn collect_findings(sources: &StatusInput<'_>, input: &ClusterInput<'_>) -> (Vec<Finding>, Vec<Finding>) {
-    let mut found = Findings {
-        sources,
-        input,
-        problems: Vec::new(),
-        notes: Vec::new(),
-    };
+    let mut found = Findings { sources, input, problems: Vec::new(), notes: Vec::new() };
     found.majority();
     found.slots();
     found.slot_work();
@@ -79,14 +74,7 @@ pub(super) fn collect_findings(sources: &StatusInput<'_>, input: &ClusterInput<'
 }
 
 fn line(kind: &str, what: String, text: String, brief: &str) -> Finding {
-    Finding {
-        kind: kind.to_owned(),
-        what,
-        text,
-        brief: brief.to_owned(),
-        count: 1,
-        names: Vec::new(),
-    }
+    Finding { kind: kind.to_owned(), what, text, brief: brief.to_owned(), count: 1, names: Vec::new() }
 }
 
 impl Findings<'_> {
@@ -112,28 +100,15 @@ impl Findings<'_> {
                 "are unreachable: start them. If they have new addresses: cfgserver redis-cluster takeover {}",
                 shell::operand_with(name, "--at HOST:PORT,...")
             );
-            self.problem(
-                Problem::NoMajority,
-                "no node is reachable",
-                "all nodes".to_owned(),
-                text,
-            );
+            self.problem(Problem::NoMajority, "no node is reachable", "all nodes".to_owned(), text);
         } else if let Some(first) = lost.first() {
             let text = format!(
                 "reachable at a different address than the other nodes know, such as {first}: cfgserver redis-cluster takeover {}",
                 shell::operand(name)
             );
-            self.problem(
-                Problem::NewAddresses,
-                "nodes have new addresses",
-                count(lost.len() as u64, "node"),
-                text,
-            );
+            self.problem(Problem::NewAddresses, "nodes have new addresses", count(lost.len() as u64, "node"), text);
         } else if !picture.has_majority() {
-            let down = picture
-                .primaries()
-                .filter(|(.., node)| node.down_ms().is_some())
-                .count();
+            let down = picture.primaries().filter(|(.., node)| node.down_ms().is_some()).count();
             let what = format!("{down} of {} primaries", picture.shards.len());
             let text = format!(
                 "are down, and the rest cannot elect new ones: start them, or run cfgserver redis-cluster takeover {}",
@@ -160,11 +135,9 @@ impl Findings<'_> {
                     );
                     self.problem(Problem::Unknown, "nodes cannot be queried", what, text);
                 }
-                NodeReachability::Unreachable(ms) if is_any_up => self.note(
-                    "cluster-node-silent",
-                    what,
-                    format!("has not replied for {}", format_duration(*ms)),
-                ),
+                NodeReachability::Unreachable(ms) if is_any_up => {
+                    self.note("cluster-node-silent", what, format!("has not replied for {}", format_duration(*ms)))
+                }
                 NodeReachability::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
                     self.note(
                         "cluster-node-drained",
@@ -173,9 +146,7 @@ impl Findings<'_> {
                     );
                 }
                 NodeReachability::Down(ms) if !picture.is_primary(id) => {
-                    let role = node
-                        .shard
-                        .map_or("in no shard".to_owned(), |shard| format!("replica of shard {shard}"));
+                    let role = node.shard.map_or("in no shard".to_owned(), |shard| format!("replica of shard {shard}"));
                     let text = format!("down for {}: {role}{}", format_duration(*ms), self.fate(id, node));
                     self.problem(Problem::NodeDown, "nodes are down", what, text);
                 }
@@ -193,12 +164,7 @@ impl Findings<'_> {
         }
         if let Some(why) = input.unresolved_name() {
             let what = count(picture.unresolved_names().count() as u64, "node");
-            self.problem(
-                Problem::Unknown,
-                "nodes cannot be queried",
-                what,
-                format!("cannot be reached: {why}"),
-            );
+            self.problem(Problem::Unknown, "nodes cannot be queried", what, format!("cannot be reached: {why}"));
         }
         let ghosts = picture.ghosts().count() as u64;
         if ghosts > 0 {
@@ -207,9 +173,7 @@ impl Findings<'_> {
             self.note("cluster-node-idle", count(ghosts, "node"), text);
         }
         for (replica, _, primary) in misdirected_replicas(picture) {
-            let asks = replica
-                .info()
-                .map(|info| format!("{}:{}", info.primary_host, info.primary_port));
+            let asks = replica.info().map(|info| format!("{}:{}", info.primary_host, info.primary_port));
             let text = format!(
                 "tries to replicate from {}, but its primary is at {}",
                 asks.unwrap_or_default(),
@@ -222,42 +186,27 @@ impl Findings<'_> {
                 text,
             );
         }
-        let refusing = picture
-            .primaries()
-            .find(|(.., node)| node.report().is_some_and(|answers| !answers.info.is_ok));
+        let refusing = picture.primaries().find(|(.., node)| node.report().is_some_and(|answers| !answers.info.is_ok));
         let is_explained = self.problems.iter().any(|(problem, _)| *problem < Problem::Refuses)
             || picture.primaries().any(|(.., node)| node.down_ms().is_some());
         if let Some((.., node)) = refusing.filter(|_| !is_explained) {
             let text = "refuses clients with CLUSTERDOWN: it has just started or cannot reach its peers".to_owned();
-            self.problem(
-                Problem::Refuses,
-                "clients are refused",
-                format!("node {}", node.address),
-                text,
-            );
+            self.problem(Problem::Refuses, "clients are refused", format!("node {}", node.address), text);
         }
     }
 
     /// Describes whether and when a down replica will be replaced, as a suffix for its finding.
     fn fate(&self, id: &ClusterNodeId, node: &ObservedClusterNode) -> String {
         let input = self.input;
-        if let Some(replacing) = input
-            .cluster
-            .work
-            .replacing
-            .as_ref()
-            .filter(|replacing| replacing.old == *id)
-        {
+        if let Some(replacing) = input.cluster.work.replacing.as_ref().filter(|replacing| replacing.old == *id) {
             return format!("; {} is replacing it", replacing.spare_address);
         }
         let address = node.address;
         let take_back = format!("; an empty instance is now running there: cfgserver redis-cluster replace {address}");
         let take_back = Some(take_back).filter(|_| input.is_taken_over(node));
         let Some((ms, shard)) = input.replaced_in_ms(id).zip(input.shard_to_fill(id)) else {
-            let forget = node
-                .shard
-                .is_none()
-                .then(|| format!("; to remove it: cfgserver redis-cluster forget {address}"));
+            let forget =
+                node.shard.is_none().then(|| format!("; to remove it: cfgserver redis-cluster forget {address}"));
             return take_back.or(forget).unwrap_or_default();
         };
         let no_source = || input.is_stuck(shard).then(|| format!("shard {shard} has no primary"));
@@ -265,11 +214,7 @@ impl Findings<'_> {
         let blocker = blocker.or_else(|| input.instability().filter(|_| ms == 0));
         match blocker.map_or_else(|| choose_spare(input, shard, id), Err) {
             Ok(spare) if spare == address => {
-                format!(
-                    "{}, or wait for {}",
-                    take_back.unwrap_or_default(),
-                    format_duration(ms.max(1_000))
-                )
+                format!("{}, or wait for {}", take_back.unwrap_or_default(), format_duration(ms.max(1_000)))
             }
             Ok(spare) => format!("; {spare} replaces it in {}", format_duration(ms.max(1_000))),
             Err(why) => format!("; it is not being replaced: {why}"),
@@ -281,10 +226,8 @@ impl Findings<'_> {
         let Some((_, primary)) = picture.primary(shard) else {
             return;
         };
-        let (what, replicas) = (
-            format!("shard {shard}"),
-            Vec::from_iter(picture.replicas(shard).map(|(_, node)| node)),
-        );
+        let (what, replicas) =
+            (format!("shard {shard}"), Vec::from_iter(picture.replicas(shard).map(|(_, node)| node)));
         if let Some(ms) = primary.down_ms() {
             let fate = way_out(self.input, shard);
             let unserved = count(primary.slots.count(), "slot");
@@ -298,13 +241,7 @@ impl Findings<'_> {
         // Do not report a missing replica while a node's state is unknown, or while a switchover briefly interrupts
         // replication.
         let is_unknown = |node: &&ObservedClusterNode| !node.is_up() && node.down_ms().is_none();
-        let is_moving = self
-            .input
-            .cluster
-            .work
-            .moving
-            .as_ref()
-            .is_some_and(|moving| moving.shard == shard);
+        let is_moving = self.input.cluster.work.moving.as_ref().is_some_and(|moving| moving.shard == shard);
         let wanted = self.input.cluster.config.shape.replicas.map_or(0, usize::from);
         if (1..wanted).contains(&replicas.len()) && !self.input.cluster.work.is_pending() {
             let text = format!(
@@ -337,11 +274,7 @@ impl Findings<'_> {
     fn outsiders(&mut self) {
         let (input, cluster) = (self.input, self.input.cluster);
         let is_joining = |address| {
-            cluster
-                .work
-                .replacing
-                .as_ref()
-                .is_some_and(|one| one.spare_address == address)
+            cluster.work.replacing.as_ref().is_some_and(|one| one.spare_address == address)
                 || cluster.work.joining().any(|other| other == address)
         };
         for spare in cluster.spares().filter(|spare| !is_joining(*spare)) {
@@ -350,27 +283,14 @@ impl Findings<'_> {
             }
         }
         for (id, address) in &cluster.work.retired {
-            let answers = input
-                .snapshot
-                .outside
-                .get(address)
-                .and_then(|result| result.as_ref().ok());
-            let leaves = cluster
-                .work
-                .slots
-                .iter()
-                .any(|slots| slots.plan.leaving.contains_key(id));
+            let answers = input.snapshot.outside.get(address).and_then(|result| result.as_ref().ok());
+            let leaves = cluster.work.slots.iter().any(|slots| slots.plan.leaving.contains_key(id));
             if answers.is_some_and(|answers| answers.view.id == *id) && !leaves {
                 let text =
                     "was replaced but is still running: it will be reset once it is a replica in a shard with another healthy \
                      replica. Or stop it"
                         .to_owned();
-                self.problem(
-                    Problem::Retired,
-                    "a replaced node is still running",
-                    format!("node {address}"),
-                    text,
-                );
+                self.problem(Problem::Retired, "a replaced node is still running", format!("node {address}"), text);
             }
         }
         if let Some(why) = input
@@ -402,32 +322,21 @@ impl Findings<'_> {
                 "a replica can be elected no matter how stale its data is",
                 &|settings| settings.validity_factor == Some(0),
             ),
-            (
-                "cluster-require-full-coverage yes",
-                "losing one shard stops all the others",
-                &|settings| settings.require_full_coverage == Some(true) && picture.shards.len() > 1,
-            ),
-            (
-                "cluster-replica-no-failover yes",
-                "such a replica does not fail over automatically",
-                &|settings| settings.replica_no_failover == Some(true),
-            ),
+            ("cluster-require-full-coverage yes", "losing one shard stops all the others", &|settings| {
+                settings.require_full_coverage == Some(true) && picture.shards.len() > 1
+            }),
+            ("cluster-replica-no-failover yes", "such a replica does not fail over automatically", &|settings| {
+                settings.replica_no_failover == Some(true)
+            }),
         ];
         for (setting, effect, has) in rules {
-            let nodes = picture
-                .reachable_nodes()
-                .filter(|(_, answers)| has(&answers.settings))
-                .count() as u64;
+            let nodes = picture.reachable_nodes().filter(|(_, answers)| has(&answers.settings)).count() as u64;
             if nodes > 0 {
                 self.note("cluster-setting", count(nodes, "node"), format!("{setting}: {effect}"));
             }
         }
         if input.state.config_of(&input.cluster.config).mode == GroupMode::Observe {
-            self.note(
-                "observed",
-                "mode".to_owned(),
-                "observe: this Redis Cluster is not reconfigured".to_owned(),
-            );
+            self.note("observed", "mode".to_owned(), "observe: this Redis Cluster is not reconfigured".to_owned());
         }
     }
 }

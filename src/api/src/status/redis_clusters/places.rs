@@ -15,9 +15,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
     let has_zones = zones.names().nth(1).is_some();
     let zone = |ip: IpAddr| Some(zones.of_ip(ip)).filter(|zone| has_zones && !zone.is_empty());
     for (shard, _, primary) in picture.primaries() {
-        let (host, replicas) = (primary.address.ip, || {
-            picture.replicas(shard).map(|(_, node)| node.address)
-        });
+        let (host, replicas) = (primary.address.ip, || picture.replicas(shard).map(|(_, node)| node.address));
         let on_host = replicas().find(|replica| replica.ip == host);
         let in_zone = replicas().find(|replica| zone(host).is_some() && zone(replica.ip) == zone(host));
         let (kind, replica, place) = match (on_host, in_zone) {
@@ -29,16 +27,13 @@ pub(super) fn add(found: &mut Findings<'_>) {
         found.note(kind, format!("shard {shard}"), text);
     }
     let hosts: Vec<IpAddr> = picture.primaries().map(|(.., node)| node.address.ip).collect();
-    let places: [&dyn Fn(IpAddr) -> Option<String>; 2] = [&|ip| Some(format!("host {ip}")), &|ip| {
-        Some(format!("zone {}", zone(ip)?))
-    }];
+    let places: [&dyn Fn(IpAddr) -> Option<String>; 2] =
+        [&|ip| Some(format!("host {ip}")), &|ip| Some(format!("zone {}", zone(ip)?))];
     let mut named = BTreeSet::new();
     for place_of in places {
         for (place, number) in decisive(&hosts, place_of) {
             // Skip a zone whose primaries are all on a host that is already reported.
-            if !named.insert(Vec::from_iter(
-                hosts.iter().map(|host| place_of(*host).as_ref() == Some(&place)),
-            )) {
+            if !named.insert(Vec::from_iter(hosts.iter().map(|host| place_of(*host).as_ref() == Some(&place)))) {
                 continue;
             }
             let text = format!(
@@ -46,10 +41,7 @@ pub(super) fn add(found: &mut Findings<'_>) {
                 hosts.len()
             );
             let spread: Vec<IpAddr> = spread_shards(input).values().map(|address| address.ip).collect();
-            let is_drained = picture
-                .nodes
-                .values()
-                .any(|node| input.state.drain(node.address.ip).is_some());
+            let is_drained = picture.nodes.values().any(|node| input.state.drain(node.address.ip).is_some());
             // If rebalancing would not help, or a host is drained, an operator cannot fix this now: make it a note.
             match decisive(&spread, place_of).is_empty() && !is_drained {
                 true => found.problem(

@@ -62,16 +62,13 @@ pub(super) fn in_healthy_migration(input: &ClusterInput<'_>) -> Slots {
     let is_well = picture.open_ms < PASSING_MS && picture.primaries().all(|(.., node)| node.is_up());
     let work = input.cluster.work.slots.as_ref();
     let work = work.filter(|work| is_well && work.goal != SlotGoal::Close);
-    work.map(|work| Slots::union([&work.moved, &work.remaining_slots()]))
-        .unwrap_or_default()
+    work.map(|work| Slots::union([&work.moved, &work.remaining_slots()])).unwrap_or_default()
 }
 
 pub(super) fn most_notable(picture: &RedisClusterSnapshot) -> NotableSlots {
     let all = || picture.notable.values().copied();
     let largest = all().max_by_key(|one| (one.largest_slot_bytes, one.largest_slot_keys));
-    let hottest = all()
-        .max_by_key(|one| (one.hottest_slot_cpu_ms, one.hottest_slot))
-        .unwrap_or_default();
+    let hottest = all().max_by_key(|one| (one.hottest_slot_cpu_ms, one.hottest_slot)).unwrap_or_default();
     NotableSlots {
         hottest_slot: hottest.hottest_slot,
         hottest_slot_cpu_ms: hottest.hottest_slot_cpu_ms,
@@ -85,11 +82,8 @@ fn slots(slots: &Slots) -> String {
 
 impl Findings<'_> {
     pub(super) fn slots(&mut self) {
-        let (picture, name, passing) = (
-            self.input.snapshot,
-            &self.input.cluster.name,
-            in_healthy_migration(self.input),
-        );
+        let (picture, name, passing) =
+            (self.input.snapshot, &self.input.cluster.name, in_healthy_migration(self.input));
         let [uncovered, disputed, open] =
             [&picture.uncovered, &picture.disputed, &picture.open].map(|slots| slots.without(&passing));
         let having = |has: &dyn Fn(&ObservedClusterNode) -> bool| {
@@ -102,10 +96,7 @@ impl Findings<'_> {
         }
         if !disputed.is_empty() {
             let owners = having(&|node| !Slots::overlapping([&node.slots, &disputed]).is_empty());
-            let text = format!(
-                "disputed: claimed by {owners}: cfgserver redis-cluster close {}",
-                shell::operand(name)
-            );
+            let text = format!("disputed: claimed by {owners}: cfgserver redis-cluster close {}", shell::operand(name));
             self.problem(Problem::Disputed, "slots are disputed", slots(&disputed), text);
         }
         if !open.is_empty() {
@@ -124,14 +115,9 @@ impl Findings<'_> {
         }
         let first = picture.disagreeing.first().and_then(|id| picture.nodes.get(id));
         if let Some(first) = first.filter(|_| picture.disagree_ms >= PASSING_MS && passing.is_empty()) {
-            let (what, since) = (
-                count(picture.disagreeing.len() as u64, "node"),
-                format_duration(picture.disagree_ms),
-            );
-            let text = format!(
-                "in disagreement with the others about slots or nodes for {since}, such as {}",
-                first.address
-            );
+            let (what, since) = (count(picture.disagreeing.len() as u64, "node"), format_duration(picture.disagree_ms));
+            let text =
+                format!("in disagreement with the others about slots or nodes for {since}, such as {}", first.address);
             self.problem(Problem::Disagree, "nodes disagree", what, text);
         }
     }
@@ -146,30 +132,20 @@ impl Findings<'_> {
                 text += &format!(": {moved} of {} migrated, {bytes}", count(all, "slot"));
             }
             if !change.to.is_empty() {
-                text += &format!(
-                    "; now migrating {} from {} to {}",
-                    slots(&change.moving.into()),
-                    change.from,
-                    change.to
-                );
+                text +=
+                    &format!("; now migrating {} from {} to {}", slots(&change.moving.into()), change.from, change.to);
             }
             self.note("cluster-slots-move", "slots".to_owned(), text);
         }
         let Some(halted) = &cluster.work.halted else { return };
         let text = match halted.goal {
             SlotGoal::Close => halted.to_string(),
-            _ => format!(
-                "{halted}. To continue: cfgserver maintenance resume {}",
-                shell::operand(name)
-            ),
+            _ => format!("{halted}. To continue: cfgserver maintenance resume {}", shell::operand(name)),
         };
         match halted.end {
             SlotWorkAbort::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
             SlotWorkAbort::Failed(_) => {
-                let text = format!(
-                    "{text}. To leave it as is: cfgserver maintenance cancel {}",
-                    shell::operand(name)
-                );
+                let text = format!("{text}. To leave it as is: cfgserver maintenance cancel {}", shell::operand(name));
                 self.problem(Problem::Halted, "a change was aborted", "slots".to_owned(), text);
             }
         }

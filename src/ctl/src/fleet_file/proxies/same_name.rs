@@ -84,13 +84,7 @@ impl<'f> PoolDefinition<'f> {
         let is_complete = !servers.is_empty() && servers.len() == pool.servers.len();
         let has_reads = pool.servers.iter().any(|server| !server.replicas.is_empty());
         let are_replicas = servers.values().all(|address| known.is_replica(*address));
-        Self {
-            place,
-            file,
-            line: pool.line,
-            servers,
-            has_replicas_only: is_complete && !has_reads && are_replicas,
-        }
+        Self { place, file, line: pool.line, servers, has_replicas_only: is_complete && !has_reads && are_replicas }
     }
 }
 
@@ -108,10 +102,7 @@ impl PoolClassification {
     fn sort_versions(&mut self, name: &PoolName, versions: Vec<PoolDefinition<'_>>, known: &ServerIndex<'_>) {
         let mut variants = vec![DistinctPool::new(name.clone())];
         for version in versions {
-            let conflicts: Vec<_> = variants
-                .iter()
-                .map(|variant| variant.conflict(&version, known))
-                .collect();
+            let conflicts: Vec<_> = variants.iter().map(|variant| variant.conflict(&version, known)).collect();
             let at = match conflicts.iter().position(Option::is_none) {
                 Some(at) => at,
                 None => {
@@ -171,11 +162,7 @@ impl PoolClassification {
 
 impl<'f> DistinctPool<'f> {
     fn new(name: PoolName) -> Self {
-        Self {
-            name,
-            file: None,
-            servers: BTreeMap::new(),
-        }
+        Self { name, file: None, servers: BTreeMap::new() }
     }
 
     /// Returns why `version` cannot be this pool, or `None` if it can.
@@ -190,9 +177,8 @@ impl<'f> DistinctPool<'f> {
                     AddressRelation::SameGroup => return None,
                     AddressRelation::StaleAddress => {}
                     AddressRelation::DistinctServers(why) => {
-                        conflict = Some(format!(
-                            "server {server} is at {address} here but at {other} there, and {why}"
-                        ));
+                        conflict =
+                            Some(format!("server {server} is at {address} here but at {other} there, and {why}"));
                     }
                 }
             }
@@ -213,17 +199,12 @@ fn another_name(
     if let Some(present) = known.pool_of(&version.servers).filter(|present| is_free(present)) {
         return present.clone();
     }
-    let others: Vec<&str> = variants
-        .iter()
-        .filter_map(|variant| variant.file)
-        .flat_map(|file| file.split('/'))
-        .collect();
+    let others: Vec<&str> =
+        variants.iter().filter_map(|variant| variant.file).flat_map(|file| file.split('/')).collect();
     let own = version.file.split('/').find(|part| !others.contains(part));
     let word = own.and_then(|part| part.split('.').find(|word| !word.is_empty()));
     let numbers = (2..SAME_NAMES_MAX).map(|number| number.to_string());
     let words = word.map(str::to_owned).into_iter().chain(numbers);
     let mut names = words.filter_map(|word| PoolName::new(format!("{name}_{word}")).ok());
-    names
-        .find(|new| is_free(new) && !known.has_pool(new))
-        .unwrap_or_else(|| name.clone())
+    names.find(|new| is_free(new) && !known.has_pool(new)).unwrap_or_else(|| name.clone())
 }

@@ -50,9 +50,7 @@ impl ImportContext {
     pub(crate) fn addresses(&self, server: &ProxyServer) -> Result<Vec<Address>, String> {
         let address = |text: &String| {
             if text.starts_with('/') {
-                return Err(format!(
-                    "server {text} is a Unix socket, which is only reachable from its own host"
-                ));
+                return Err(format!("server {text} is a Unix socket, which is only reachable from its own host"));
             }
             let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
             let host = match self.hosts.get(host) {

@@ -48,10 +48,7 @@ fn one(entry: &TomlEntry<'_>) -> Result<(ClientRange, ClientRights), String> {
     if matches!(entry.value, DeValue::Table(_)) {
         return Err("an address needs quotes: \"10.1.0.7\" = \"r\"".to_owned());
     }
-    let range = entry
-        .name
-        .parse()
-        .map_err(|fault: ClientRangeError| fault.to_string())?;
+    let range = entry.name.parse().map_err(|fault: ClientRangeError| fault.to_string())?;
     let word = text(entry.value).unwrap_or_default().to_ascii_lowercase();
     let rights = ClientRights::from_name(&word).ok_or_else(|| format!("{range}: expected \"r\", \"w\" or \"rw\""))?;
     Ok((range, rights))

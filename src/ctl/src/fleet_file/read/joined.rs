@@ -34,9 +34,7 @@ impl FleetParser {
 }
 
 fn pools(value: &DeValue<'_>) -> Result<[PoolName; 2], String> {
-    let names = texts(value)?
-        .into_iter()
-        .map(|name| PoolName::new(name.trim()).map_err(|error| error.to_string()));
+    let names = texts(value)?.into_iter().map(|name| PoolName::new(name.trim()).map_err(|error| error.to_string()));
     match <[PoolName; 2]>::try_from(names.collect::<Result<Vec<_>, _>>()?) {
         Ok([one, other]) if one != other => Ok([one, other]),
         _ => Err("expected two pools in different regions".to_owned()),

@@ -54,9 +54,7 @@ impl FleetParser {
                 }
                 "hash-tag" => match text(value).unwrap_or_default().as_str() {
                     "" => Ok(()),
-                    tag => HashTag::new(tag)
-                        .map(|tag| rules.hash_tag = Some(tag))
-                        .map_err(|error| error.to_string()),
+                    tag => HashTag::new(tag).map(|tag| rules.hash_tag = Some(tag)).map_err(|error| error.to_string()),
                 },
                 "read-replicas" => table::yes_or_no(value).map(|yes| reads.read_replicas = yes),
                 "max-replica-lag-bytes" => table::number(value).map(|bytes| reads.max_replica_lag_bytes = bytes),
@@ -65,9 +63,9 @@ impl FleetParser {
                 }
                 "min-replicas-to-read" => table::number(value).map(|count| reads.min_replicas_to_read = count),
                 "requests-per-second" => table::number(value).map(|count| requests_per_second = count),
-                "home" => text(value)
-                    .map(|region| home = region)
-                    .ok_or_else(|| "expected the name of a region".to_owned()),
+                "home" => {
+                    text(value).map(|region| home = region).ok_or_else(|| "expected the name of a region".to_owned())
+                }
                 "servers" => match value {
                     DeValue::Array(items) => {
                         servers = Some(items);

@@ -12,11 +12,7 @@ pub(super) const SECTION: &str = "redis-clusters";
 
 /// All options of the section.
 pub(super) fn options() -> Vec<&'static str> {
-    RedisClusterConfig::OPTIONS
-        .into_iter()
-        .chain(["redis"])
-        .chain(RedisClusterConfig::SETTINGS)
-        .collect()
+    RedisClusterConfig::OPTIONS.into_iter().chain(["redis"]).chain(RedisClusterConfig::SETTINGS).collect()
 }
 
 impl FleetParser {
@@ -49,9 +45,7 @@ impl FleetParser {
                     continue;
                 }
                 option if table::row(option).is_some_and(|row| RedisClusterConfig::SETTINGS.contains(&row.name)) => {
-                    config
-                        .settings
-                        .extend(self.setting(source, &of, &entry, &RedisClusterConfig::OPTIONS));
+                    config.settings.extend(self.setting(source, &of, &entry, &RedisClusterConfig::OPTIONS));
                     continue;
                 }
                 _ => {
@@ -64,11 +58,7 @@ impl FleetParser {
             }
         }
         if !given.iter().any(|option| option == "seeds" || option == "shards") {
-            self.fault(
-                source,
-                entry.at,
-                format!("{of} needs seeds = [\"HOST:PORT\"]: any of its nodes"),
-            );
+            self.fault(source, entry.at, format!("{of} needs seeds = [\"HOST:PORT\"]: any of its nodes"));
         }
         self.parsed.fleet.redis_clusters.insert(name, config);
     }
@@ -77,11 +67,7 @@ impl FleetParser {
 fn seeds(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     let mut seeds: Vec<String> = Vec::new();
     for seed in texts(value)? {
-        let seed = seed
-            .trim()
-            .parse::<HostPort>()
-            .map_err(|error| error.to_string())?
-            .to_string();
+        let seed = seed.trim().parse::<HostPort>().map_err(|error| error.to_string())?.to_string();
         if !seeds.contains(&seed) {
             seeds.push(seed);
         }

@@ -49,16 +49,8 @@ impl FleetDocument {
             ends_with_line_end: text.is_empty() || text.ends_with(['\n', '\r']),
         };
         let text = unmarked.unwrap_or(&text).replace("\r\n", "\n").replace('\r', "\n");
-        let toml = text
-            .parse::<DocumentMut>()
-            .map_err(|error| fault(error.message().to_owned()))?;
-        Ok(Self {
-            path: file.path.clone(),
-            form,
-            text: toml.to_string(),
-            toml,
-            added: String::new(),
-        })
+        let toml = text.parse::<DocumentMut>().map_err(|error| fault(error.message().to_owned()))?;
+        Ok(Self { path: file.path.clone(), form, text: toml.to_string(), toml, added: String::new() })
     }
 
     /// Whether the file has a section of this name, such as `pools`.
@@ -134,9 +126,6 @@ impl FleetDocument {
         if self.form.has_mark {
             text.insert(0, BYTE_ORDER_MARK);
         }
-        Some(SourceFile {
-            path: self.path,
-            content: self.form.encoding.encode(&text),
-        })
+        Some(SourceFile { path: self.path, content: self.form.encoding.encode(&text) })
     }
 }

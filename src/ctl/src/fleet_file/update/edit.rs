@@ -125,21 +125,15 @@ pub(super) fn remove_key(section: &mut Item, key: &str) {
     };
     let all = keys(table);
     let at = all.iter().position(|other| *other == key).unwrap_or_default();
-    let next = all[at + 1..]
-        .iter()
-        .find(|next| table.get(next).is_some_and(Item::is_value));
-    let before = all[..at]
-        .iter()
-        .rfind(|before| table.get(before).is_some_and(Item::is_value));
+    let next = all[at + 1..].iter().find(|next| table.get(next).is_some_and(Item::is_value));
+    let before = all[..at].iter().rfind(|before| table.get(before).is_some_and(Item::is_value));
     let next_above = next.map(|next| above(next));
     let others = detached_comments_in_list(&above(key), next_above.as_deref()).to_owned();
     let removed = table.remove(key);
     if let Some(next) = next {
         let key = table.key_mut(next).filter(|_| !others.is_empty());
         let above = others + &next_above.unwrap_or_default();
-        return key
-            .into_iter()
-            .for_each(|mut key| key.leaf_decor_mut().set_prefix(above.clone()));
+        return key.into_iter().for_each(|mut key| key.leaf_decor_mut().set_prefix(above.clone()));
     }
     let Some(last) = before.and_then(|before| table.get_mut(before)?.as_value_mut()) else {
         return;
@@ -200,9 +194,7 @@ pub(super) fn set_endpoints(item: &mut Item, places: &[Endpoint]) {
     };
     let place = |value: &Value| value.as_str().and_then(|text| text.trim().parse::<Endpoint>().ok());
     let known: Vec<Option<Endpoint>> = list.iter().map(place).collect();
-    let mut new = places
-        .iter()
-        .filter(|place| !known.contains(&Some(Endpoint::clone(place))));
+    let mut new = places.iter().filter(|place| !known.contains(&Some(Endpoint::clone(place))));
     let mut order = Vec::new();
     for (at, known) in known.iter().enumerate() {
         if known.as_ref().is_some_and(|known| places.contains(known)) {
@@ -235,26 +227,15 @@ pub(super) fn arrange(list: &mut Array, order: Vec<ListSlot>) {
     }
     let has_lines = list.is_empty() || list.iter().any(|value| text(value.decor().prefix()).contains('\n'));
     let (first_line, mut pieces, end) = take_apart(list, has_lines);
-    let indent = pieces
-        .first()
-        .map_or("  ", |first| first.above.rsplit('\n').next().unwrap_or_default());
+    let indent = pieces.first().map_or("  ", |first| first.above.rsplit('\n').next().unwrap_or_default());
     let first_space = pieces.first().map_or_else(String::new, |first| first.above.clone());
-    let indent = if has_lines {
-        format!("\n{indent}")
-    } else {
-        " ".to_owned()
-    };
+    let indent = if has_lines { format!("\n{indent}") } else { " ".to_owned() };
     // Comments above a removed entry that are not about it move to the next remaining entry.
     let mut carried = String::new();
     for at in 0..pieces.len() {
-        let next = pieces
-            .get(at + 1)
-            .map(|next| next.above.strip_prefix('\n').unwrap_or(&next.above).to_owned());
+        let next = pieces.get(at + 1).map(|next| next.above.strip_prefix('\n').unwrap_or(&next.above).to_owned());
         let piece = &mut pieces[at];
-        if order
-            .iter()
-            .any(|entry| matches!(entry, ListSlot::Existing(known) if *known == at))
-        {
+        if order.iter().any(|entry| matches!(entry, ListSlot::Existing(known) if *known == at)) {
             piece.above.insert_str(0, &std::mem::take(&mut carried));
         } else {
             let others = detached_comments_in_list(&piece.above, next.as_deref());
@@ -281,11 +262,7 @@ pub(super) fn arrange(list: &mut Array, order: Vec<ListSlot>) {
         arranged.push_formatted(value.decorated(behind + &above, ""));
         behind = next;
     }
-    let end = if has_lines && !end.contains('\n') {
-        "\n".to_owned()
-    } else {
-        end
-    };
+    let end = if has_lines && !end.contains('\n') { "\n".to_owned() } else { end };
     arranged.set_trailing(behind + &carried + &end);
     arranged.set_trailing_comma(list.trailing_comma() || list.is_empty());
     *arranged.decor_mut() = list.decor().clone();

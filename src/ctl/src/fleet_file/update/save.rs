@@ -44,9 +44,7 @@ pub fn update_files(files: &[PathBuf], nodes: &ClusterClient) -> anyhow::Result<
         (false, _) => {}
     }
     if known.has_edits(&parsed.fleet) {
-        nodes.print(&format!(
-            "Edits that have not been applied yet were kept: cfgserver plan {names}\n"
-        ));
+        nodes.print(&format!("Edits that have not been applied yet were kept: cfgserver plan {names}\n"));
     }
     Ok(EXIT_OK)
 }
@@ -61,10 +59,7 @@ fn save(sources: &[SourceFile], changed: &[SourceFile]) -> anyhow::Result<()> {
     }
     for source in sources {
         if fs::read(&source.path).ok().as_ref() != Some(&source.content) {
-            bail!(
-                "{} was modified in the meantime: run the command again",
-                source.path.display()
-            );
+            bail!("{} was modified in the meantime: run the command again", source.path.display());
         }
     }
     for (file, pending) in changed.iter().zip(pending) {

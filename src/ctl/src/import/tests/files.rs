@@ -38,10 +38,7 @@ user default on >acl-secret ~* &* +@all
 
 fn faults(text: &str) -> Vec<String> {
     let faults = parse_conf(text.as_bytes()).expect_err("should be refused");
-    faults
-        .iter()
-        .map(|error| format!("{}: {}", error.at.line, error.fault))
-        .collect()
+    faults.iter().map(|error| format!("{}: {}", error.at.line, error.fault)).collect()
 }
 
 fn fault_of(line: &str) -> String {
@@ -99,112 +96,55 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
         ("sentinel dance a", "unknown Sentinel directive"),
         ("port", "port: wrong number of arguments"),
         ("port 1 2", "port: wrong number of arguments"),
-        (
-            "port 1 # ours",
-            "port: wrong number of arguments (Redis only allows comments on their own line)",
-        ),
+        ("port 1 # ours", "port: wrong number of arguments (Redis only allows comments on their own line)"),
         ("include", "include: wrong number of arguments"),
-        (
-            "sentinel monitor a 10.0.0.1 6379",
-            "wrong number of arguments: expected 4",
-        ),
+        ("sentinel monitor a 10.0.0.1 6379", "wrong number of arguments: expected 4"),
         (
             "sentinel monitor b 10.0.0.1 6379 2 # x",
             "wrong number of arguments: expected 4 (Redis only allows comments on their own line)",
         ),
-        (
-            "sentinel monitor a 10.0.0.2 6379 2",
-            "monitor: group a is defined twice",
-        ),
+        ("sentinel monitor a 10.0.0.2 6379 2", "monitor: group a is defined twice"),
         ("sentinel monitor b 10.0.0.1 0 2", "monitor: invalid host or port"),
         ("sentinel monitor b 10.0.0.1 x 2", "monitor: invalid host or port"),
         ("sentinel monitor b a,b 1 2", "monitor: invalid host or port"),
-        (
-            "sentinel monitor b 10.0.0.1 1 0",
-            "monitor: the quorum must be 1 or greater",
-        ),
-        (
-            "sentinel monitor b 10.0.0.1 1 two",
-            "monitor: the quorum must be 1 or greater",
-        ),
-        (
-            "sentinel monitor b 10.0.0.1 1 4294967296",
-            "monitor: the quorum is too large",
-        ),
+        ("sentinel monitor b 10.0.0.1 1 0", "monitor: the quorum must be 1 or greater"),
+        ("sentinel monitor b 10.0.0.1 1 two", "monitor: the quorum must be 1 or greater"),
+        ("sentinel monitor b 10.0.0.1 1 4294967296", "monitor: the quorum is too large"),
         (
             "sentinel monitor \"a b\" 10.0.0.1 1 2",
             "a group name must be 1 to 255 bytes of printable ASCII without spaces or commas",
         ),
-        (
-            "sentinel auth-pass b hush",
-            "there is no 'sentinel monitor' line for this group",
-        ),
+        ("sentinel auth-pass b hush", "there is no 'sentinel monitor' line for this group"),
         ("sentinel auth-pass a", "wrong number of arguments: expected 2"),
         ("sentinel auth-pass a \"hush", "unbalanced quotes"),
-        (
-            "sentinel auth-pass a \"hu\\nsh\"",
-            "auth-pass: control characters are not supported",
-        ),
+        ("sentinel auth-pass a \"hu\\nsh\"", "auth-pass: control characters are not supported"),
         ("sentinel auth-pass a \"hush\\xff\"", "auth-pass: not valid UTF-8"),
-        (
-            "sentinel down-after-milliseconds a 0",
-            "down-after-milliseconds: must be 1 or more",
-        ),
+        ("sentinel down-after-milliseconds a 0", "down-after-milliseconds: must be 1 or more"),
         (
             "sentinel down-after-milliseconds a 9",
             "down-after-milliseconds: the unit is milliseconds, and the minimum is 10",
         ),
-        (
-            "sentinel down-after-milliseconds a 5s",
-            "down-after-milliseconds: not a number",
-        ),
+        ("sentinel down-after-milliseconds a 5s", "down-after-milliseconds: not a number"),
         ("sentinel failover-timeout a -1", "failover-timeout: must be 1 or more"),
         ("sentinel parallel-syncs a -1", "parallel-syncs: must be 0 or more"),
-        (
-            "sentinel parallel-syncs a 4294967296",
-            "parallel-syncs: the number is too large",
-        ),
-        (
-            "sentinel master-reboot-down-after-period a -1",
-            "master-reboot-down-after-period: must be 0 or more",
-        ),
+        ("sentinel parallel-syncs a 4294967296", "parallel-syncs: the number is too large"),
+        ("sentinel master-reboot-down-after-period a -1", "master-reboot-down-after-period: must be 0 or more"),
         ("sentinel myid 12", "myid: not a valid Sentinel id"),
         ("sentinel current-epoch x", "current-epoch: not a number"),
         ("sentinel config-epoch a x", "config-epoch: not a number"),
         ("sentinel leader-epoch a -1", "leader-epoch: must be 0 or more"),
-        (
-            "sentinel known-replica a 10.0.0.1 x",
-            "known-replica: invalid host or port",
-        ),
-        (
-            "sentinel known-sentinel a 10.0.0.1",
-            "wrong number of arguments: expected 3 to 4",
-        ),
-        (
-            "sentinel known-sentinel a 10.0.0.1 0 x",
-            "known-sentinel: invalid host or port",
-        ),
+        ("sentinel known-replica a 10.0.0.1 x", "known-replica: invalid host or port"),
+        ("sentinel known-sentinel a 10.0.0.1", "wrong number of arguments: expected 3 to 4"),
+        ("sentinel known-sentinel a 10.0.0.1 0 x", "known-sentinel: invalid host or port"),
         ("sentinel announce-port 65536", "announce-port: not a valid port"),
-        (
-            "sentinel resolve-hostnames maybe",
-            "resolve-hostnames: expected yes or no",
-        ),
-        (
-            "sentinel deny-scripts-reconfig 1",
-            "deny-scripts-reconfig: expected yes or no",
-        ),
+        ("sentinel resolve-hostnames maybe", "resolve-hostnames: expected yes or no"),
+        ("sentinel deny-scripts-reconfig 1", "deny-scripts-reconfig: expected yes or no"),
     ] {
         assert_eq!(faults(&format!("{group}\n{line}\n")), [format!("3: {fault}")], "{line}");
     }
     let twice = "sentinel rename-command a CONFIG x\nsentinel rename-command a config y";
-    assert_eq!(
-        fault_of(&format!("{group}{twice}")),
-        "3: rename-command: the same command is renamed twice"
-    );
-    assert_eq!(
-        fault_of("sentinel state-config-file x").split(':').nth(1),
-        Some(" state-config-file")
-    );
+    assert_eq!(fault_of(&format!("{group}{twice}")), "3: rename-command: the same command is renamed twice");
+    assert_eq!(fault_of("sentinel state-config-file x").split(':').nth(1), Some(" state-config-file"));
     assert_eq!(
         faults("x\nport\n\ny z"),
         [
@@ -213,10 +153,7 @@ fn every_refused_line_is_told_with_its_number_and_without_its_words() {
             "4: unknown Redis or Sentinel directive"
         ]
     );
-    assert_eq!(
-        parse_conf(b"port 1\0").unwrap_err()[0].to_string(),
-        "line 1: the line contains binary data"
-    );
+    assert_eq!(parse_conf(b"port 1\0").unwrap_err()[0].to_string(), "line 1: the line contains binary data");
 }
 
 #[test]
@@ -226,12 +163,8 @@ fn lines_are_taken_apart_as_redis_does() {
                 client-output-buffer-limit pubsub 32mb 8mb 60";
     let source = parsed(text);
     let settings = &source.groups[0].settings;
-    let value = |option| {
-        settings
-            .iter()
-            .find(|(name, _)| *name == option)
-            .map(|(_, value)| value.to_args(option)[1].clone())
-    };
+    let value =
+        |option| settings.iter().find(|(name, _)| *name == option).map(|(_, value)| value.to_args(option)[1].clone());
     assert_eq!(value("auth-pass").as_deref(), Some("#x \"y\" 'z'"));
     assert_eq!(value("auth-user").as_deref(), Some("o'x"));
 }
@@ -242,11 +175,7 @@ fn the_last_value_wins_and_an_empty_one_takes_it_away() {
         "{ONE}sentinel auth-pass a one\nsentinel auth-pass a \"\"\nsentinel failover-timeout a 1\n\
          sentinel failover-timeout a 2\nsentinel primary-reboot-down-after-period a 7"
     ));
-    let shown: Vec<_> = source.groups[0]
-        .settings
-        .iter()
-        .map(|(name, value)| format!("{name} {value}"))
-        .collect();
+    let shown: Vec<_> = source.groups[0].settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
     assert_eq!(
         shown,
         [

@@ -6,20 +6,12 @@ use super::*;
 
 /// The plan of a new cluster for the groups of a live Sentinel.
 fn plan(groups: Vec<SentinelGroup>) -> ImportPlan {
-    let source = ImportSource {
-        groups,
-        ..ImportSource::default()
-    };
+    let source = ImportSource { groups, ..ImportSource::default() };
     ImportPlan::new(&source, &empty(3), &ImportOptions::default())
 }
 
 fn map(pairs: &[(&str, &str)]) -> Reply {
-    Reply::Array(
-        pairs
-            .iter()
-            .flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)])
-            .collect(),
-    )
+    Reply::Array(pairs.iter().flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)]).collect())
 }
 
 #[test]
@@ -37,9 +29,7 @@ fn a_live_sentinel_is_taken_over_without_what_it_does_not_tell() {
     ];
     let mut live = read_masters(&Reply::Array(vec![map(&master)])).unwrap();
     let replica = map(&[("ip", "10.0.0.2"), ("port", "6379")]);
-    live[0]
-        .complete(&Reply::Array(vec![replica]), &Reply::Array(vec![map(&[]), map(&[])]))
-        .unwrap();
+    live[0].complete(&Reply::Array(vec![replica]), &Reply::Array(vec![map(&[]), map(&[])])).unwrap();
     let text = plan(live).to_text();
     for part in [
         "+ a: monitor 10.0.0.1:6379, quorum 2\n    mode observe, down-after-milliseconds 5000, failover-timeout 60000, parallel-syncs 1\n",
@@ -61,18 +51,10 @@ fn a_stranger_is_no_sentinel_and_no_node() {
         Reply::Null,
         Reply::Array(vec![Reply::Null]),
         Reply::Array(vec![map(&[("name", "a")])]),
-        Reply::Array(vec![map(&[
-            ("name", "a b"),
-            ("ip", "10.0.0.1"),
-            ("port", "1"),
-            ("quorum", "1"),
-        ])]),
+        Reply::Array(vec![map(&[("name", "a b"), ("ip", "10.0.0.1"), ("port", "1"), ("quorum", "1")])]),
     ] {
         assert!(read_masters(&reply).is_err(), "{reply:?}");
-        assert!(
-            ClusterState::read(&Reply::bulk("cluster_id:x\r\n"), &reply).is_err(),
-            "{reply:?}"
-        );
+        assert!(ClusterState::read(&Reply::bulk("cluster_id:x\r\n"), &reply).is_err(), "{reply:?}");
     }
     let no_quorum = map(&[("name", "a"), ("ip", "10.0.0.1"), ("port", "1"), ("quorum", "0")]);
     assert!(read_masters(&Reply::Array(vec![no_quorum])).is_err());
@@ -96,13 +78,7 @@ fn what_only_a_sentinel_takes_is_corrected_or_refused() {
         plan(read_masters(&Reply::Array(vec![map(&master)])).unwrap())
     };
     let text = planned("5000").to_text();
-    assert!(
-        text.contains(", parallel-syncs 1\n") && text.contains("parallel-syncs 0 becomes 1"),
-        "{text}"
-    );
+    assert!(text.contains(", parallel-syncs 1\n") && text.contains("parallel-syncs 0 becomes 1"), "{text}");
     let text = planned("5").to_text();
-    assert!(
-        text.contains("! a: refused, down-after-milliseconds: the unit is milliseconds"),
-        "{text}"
-    );
+    assert!(text.contains("! a: refused, down-after-milliseconds: the unit is milliseconds"), "{text}");
 }

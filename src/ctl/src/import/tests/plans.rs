@@ -25,9 +25,7 @@ fn every_setting_that_a_sentinel_has_is_exported_and_imported_again() {
         panic!("{text}");
     };
     let taken: BTreeSet<_> = changes.iter().map(|change| change.option).collect();
-    let known = TABLE
-        .iter()
-        .filter(|row| row.in_sentinel != SentinelRepresentation::Unknown && !row.is_secret);
+    let known = TABLE.iter().filter(|row| row.in_sentinel != SentinelRepresentation::Unknown && !row.is_secret);
     assert_eq!(taken, known.map(|row| row.name).collect());
 }
 
@@ -35,10 +33,7 @@ fn every_setting_that_a_sentinel_has_is_exported_and_imported_again() {
 fn what_the_cluster_has_already_is_nothing_to_do() {
     let present = having("a", "10.0.0.1:6379", &[]);
     assert_eq!(change(ONE, &present, &ImportOptions::default()), ImportChange::Nothing);
-    assert_eq!(
-        change(ONE, &present, &in_mode(GroupMode::Manage)),
-        ImportChange::Nothing
-    );
+    assert_eq!(change(ONE, &present, &in_mode(GroupMode::Manage)), ImportChange::Nothing);
 }
 
 #[test]
@@ -48,8 +43,7 @@ fn only_settings_that_differ_are_set() {
     let request = "SENTINEL SET a quorum 2 mode observe failover-timeout 180000";
     assert_eq!(plan.groups[0].requests(), [request.split(' ').collect::<Vec<_>>()]);
     assert!(
-        plan.to_text()
-            .contains("~ a: set\n    quorum 3 -> 2, mode manage -> observe, failover-timeout 5 -> 180000\n"),
+        plan.to_text().contains("~ a: set\n    quorum 3 -> 2, mode manage -> observe, failover-timeout 5 -> 180000\n"),
         "{}",
         plan.to_text()
     );
@@ -65,10 +59,7 @@ fn names_of_commands_are_compared_set_and_taken_back() {
     let request = "SENTINEL SET a rename-command client client rename-command config mine rename-command slaveof obey";
     assert_eq!(plan.groups[0].requests(), [request.split(' ').collect::<Vec<_>>()]);
     let none = parsed(ONE);
-    assert!(
-        ImportPlan::new(&none, &other, &ImportOptions::default()).is_done(),
-        "what the file does not say is left"
-    );
+    assert!(ImportPlan::new(&none, &other, &ImportOptions::default()).is_done(), "what the file does not say is left");
     let faults = parse_conf(format!("{ONE}sentinel rename-command a config \"\"").as_bytes()).unwrap_err();
     assert_eq!(faults[0].to_string(), "line 2: rename-command: a name is empty");
 }
@@ -79,11 +70,7 @@ fn scripts_are_taken_over_where_the_nodes_run_them() {
     let mut present = having("a", "10.0.0.1:6379", &[("notification-script", "/bin/true")]);
     let plan = ImportPlan::new(&parsed(&text), &present, &ImportOptions::default());
     assert!(plan.is_done(), "{}", plan.to_text());
-    assert!(
-        plan.to_text().contains("note: client-reconfig-script is not imported"),
-        "{}",
-        plan.to_text()
-    );
+    assert!(plan.to_text().contains("note: client-reconfig-script is not imported"), "{}", plan.to_text());
     present.runs_scripts = true;
     let plan = ImportPlan::new(&parsed(&text), &present, &ImportOptions::default());
     let request = "SENTINEL SET a client-reconfig-script /bin/x";
@@ -92,10 +79,7 @@ fn scripts_are_taken_over_where_the_nodes_run_them() {
 
 #[test]
 fn what_is_written_down_can_be_read_again() {
-    let settings = [
-        ("rename-command", "config=mine,slaveof=obey"),
-        ("notification-script", "/opt/my script"),
-    ];
+    let settings = [("rename-command", "config=mine,slaveof=obey"), ("notification-script", "/opt/my script")];
     let mut present = having("a", "10.0.0.1:6379", &settings);
     present.runs_scripts = true;
     let plan = ImportPlan::new(&parsed(&export(&present)), &present, &ImportOptions::default());
@@ -111,10 +95,7 @@ fn a_group_keeps_its_mode_until_one_is_asked_for_and_a_new_one_observes() {
     assert_eq!(mode_of(&change(ONE, &empty(3), &ImportOptions::default())), "observe");
     assert_eq!(mode_of(&change(ONE, &empty(3), &in_mode(GroupMode::Manage))), "manage");
     let observing = having("a", "10.0.0.1:6379", &[("mode", "observe")]);
-    assert_eq!(
-        change(ONE, &observing, &ImportOptions::default()),
-        ImportChange::Nothing
-    );
+    assert_eq!(change(ONE, &observing, &ImportOptions::default()), ImportChange::Nothing);
     let plan = ImportPlan::mode_only(&observing, GroupMode::Manage, &ImportOptions::default());
     assert_eq!(plan.groups[0].requests(), [["SENTINEL", "SET", "a", "mode", "manage"]]);
     assert!(ImportPlan::mode_only(&observing, GroupMode::Observe, &ImportOptions::default()).is_done());
@@ -129,21 +110,11 @@ fn a_password_that_is_there_is_left_unless_it_shall_be_set() {
     );
     let set = having("a", "10.0.0.1:6379", &[("auth-pass", "******")]);
     let plan = ImportPlan::new(&parsed(&text), &set, &ImportOptions::default());
-    assert!(
-        plan.is_done() && plan.to_text().contains("cannot be compared"),
-        "{}",
-        plan.to_text()
-    );
-    let options = ImportOptions {
-        secrets: SecretPolicy::Overwrite,
-        ..ImportOptions::default()
-    };
+    assert!(plan.is_done() && plan.to_text().contains("cannot be compared"), "{}", plan.to_text());
+    let options = ImportOptions { secrets: SecretPolicy::Overwrite, ..ImportOptions::default() };
     let plan = ImportPlan::new(&parsed(&text), &set, &options);
     assert!(!plan.is_done() && plan.is_done_but_for_secrets());
-    assert_eq!(
-        plan.groups[0].requests(),
-        [["SENTINEL", "SET", "a", "auth-pass", "hush"]]
-    );
+    assert_eq!(plan.groups[0].requests(), [["SENTINEL", "SET", "a", "auth-pass", "hush"]]);
     assert!(plan.to_text().contains("auth-pass ****** -> ******") && !plan.to_text().contains("hush"));
 }
 
@@ -165,11 +136,8 @@ fn a_password_from_elsewhere_is_for_groups_without_one() {
 #[test]
 fn a_group_elsewhere_is_refused_unless_it_shall_be_replaced() {
     let replica = having("a", "10.0.0.7:6379", &[]);
-    let ImportChange::Refused(why) = change(
-        "sentinel monitor a 10.9.9.9 6379 2",
-        &replica,
-        &ImportOptions::default(),
-    ) else {
+    let ImportChange::Refused(why) = change("sentinel monitor a 10.9.9.9 6379 2", &replica, &ImportOptions::default())
+    else {
         panic!("not refused");
     };
     assert!(
@@ -180,19 +148,11 @@ fn a_group_elsewhere_is_refused_unless_it_shall_be_replaced() {
         panic!("not refused");
     };
     assert!(why.contains("does not know"), "{why}");
-    let options = ImportOptions {
-        replace: true,
-        ..ImportOptions::default()
-    };
+    let options = ImportOptions { replace: true, ..ImportOptions::default() };
     let plan = ImportPlan::new(&parsed(ONE), &replica, &options);
     let requests = plan.groups[0].requests();
     assert_eq!(requests[0], ["SENTINEL", "REMOVE", "a"]);
-    assert!(
-        requests[1]
-            .join(" ")
-            .starts_with("CFG MONITOR a 10.0.0.1 6379 2 mode manage "),
-        "{requests:?}"
-    );
+    assert!(requests[1].join(" ").starts_with("CFG MONITOR a 10.0.0.1 6379 2 mode manage "), "{requests:?}");
     let guarded = having("a", "10.0.0.7:6379", &[("auth-pass", "******")]);
     assert!(matches!(change(ONE, &guarded, &options), ImportChange::Refused(why) if why.contains("would lose")));
 }
@@ -207,27 +167,15 @@ fn a_host_name_is_taken_over_as_one() {
     assert!(requests[1].join(" ").starts_with(monitor), "{requests:?}");
     let mut present = having("a", "10.0.0.1:6379", &[("quorum", "2")]);
     assert!(
-        matches!(
-            change(NAMED, &present, &ImportOptions::default()),
-            ImportChange::Refused(_)
-        ),
+        matches!(change(NAMED, &present, &ImportOptions::default()), ImportChange::Refused(_)),
         "it may be anybody"
     );
     let standing = present.groups.values_mut().next().unwrap();
     standing.host = "redis.example.com".to_owned();
-    assert!(matches!(
-        change(NAMED, &present, &ImportOptions::default()),
-        ImportChange::Nothing
-    ));
-    assert!(
-        matches!(change(ONE, &present, &ImportOptions::default()), ImportChange::Nothing),
-        "by its address"
-    );
+    assert!(matches!(change(NAMED, &present, &ImportOptions::default()), ImportChange::Nothing));
+    assert!(matches!(change(ONE, &present, &ImportOptions::default()), ImportChange::Nothing), "by its address");
     let written = crate::import::export(&present);
-    assert!(
-        written.contains("\nsentinel monitor a redis.example.com 6379 2\n"),
-        "{written}"
-    );
+    assert!(written.contains("\nsentinel monitor a redis.example.com 6379 2\n"), "{written}");
     assert!(written.contains("sentinel resolve-hostnames yes\n"));
 }
 
@@ -255,15 +203,10 @@ fn a_quorum_is_kept_unless_the_nodes_cannot_reach_it() {
     let quorum = |wanted: u32, nodes: u32| {
         let text = format!("sentinel monitor a 10.0.0.1 6379 {wanted}");
         let plan = ImportPlan::new(&parsed(&text), &empty(nodes), &ImportOptions::default());
-        let ImportChange::Monitor(new) = &plan.groups[0].change else {
-            panic!()
-        };
+        let ImportChange::Monitor(new) = &plan.groups[0].change else { panic!() };
         (new.quorum, plan.groups[0].notes.len())
     };
-    assert_eq!(
-        [quorum(1, 3), quorum(2, 3), quorum(3, 5), quorum(1, 1)],
-        [(1, 0), (2, 0), (3, 0), (1, 0)]
-    );
+    assert_eq!([quorum(1, 3), quorum(2, 3), quorum(3, 5), quorum(1, 1)], [(1, 0), (2, 0), (3, 0), (1, 0)]);
     assert_eq!([quorum(4, 3), quorum(2, 1), quorum(9, 5)], [(2, 1), (1, 1), (3, 1)]);
     assert_eq!(quorum(3, 3), (3, 1), "kept, and told that no node may be down");
 }
@@ -279,18 +222,12 @@ fn only_the_groups_that_are_asked_for_are_planned() {
     assert_eq!((plan.groups.len(), plan.left_out), (2, 1));
     assert!(plan.summary().ends_with("1 excluded"));
     let plan = ImportPlan::new(&parsed(text), &empty(1), &options(&["a-[2-9]", "b"]));
-    assert_eq!(
-        plan.groups.iter().map(|group| group.name.as_str()).collect::<Vec<_>>(),
-        ["a-2", "b"]
-    );
+    assert_eq!(plan.groups.iter().map(|group| group.name.as_str()).collect::<Vec<_>>(), ["a-2", "b"]);
 }
 
 #[test]
 fn a_new_group_keeps_the_timings_of_sentinel_in_a_cluster_with_initial_defaults() {
-    let with_defaults = |cluster| ClusterState {
-        has_initial_defaults: true,
-        ..cluster
-    };
+    let with_defaults = |cluster| ClusterState { has_initial_defaults: true, ..cluster };
     let options = ImportOptions::default();
     let plan = ImportPlan::new(&parsed(ONE), &with_defaults(empty(3)), &options);
     let request = plan.groups[0].requests().concat().join(" ");

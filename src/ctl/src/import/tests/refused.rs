@@ -17,18 +17,12 @@ const TWO: &str = "sentinel monitor a 10.0.0.1 6379 2\nsentinel monitor b 10.0.0
 fn a_wrong_line_of_one_group_refuses_that_group_only() {
     for (line, why) in [
         ("sentinel failover-timeout b 0", "failover-timeout: must be 1 or more"),
-        (
-            "sentinel monitor b 10.0.0.9 6379 2",
-            "monitor: group b is defined twice",
-        ),
+        ("sentinel monitor b 10.0.0.9 6379 2", "monitor: group b is defined twice"),
     ] {
         let mut plan = plan(&format!("{TWO}{line}"), &ImportOptions::default());
         assert!(plan.is_refused());
         let text = plan.to_text();
-        assert!(
-            text.contains("+ a: monitor") && text.contains(&format!("! b: refused, line 3: {why}\n")),
-            "{text}"
-        );
+        assert!(text.contains("+ a: monitor") && text.contains(&format!("! b: refused, line 3: {why}\n")), "{text}");
         assert_eq!(plan.skip_refused(), ["b"]);
         assert!(!plan.is_refused() && plan.groups.len() == 1);
     }
@@ -47,16 +41,9 @@ fn a_name_that_no_group_can_have_here_refuses_that_group_only() {
 
 #[test]
 fn groups_are_left_out_by_name_also_where_they_are_refused() {
-    let options = ImportOptions {
-        without: vec!["b*".to_owned()],
-        ..ImportOptions::default()
-    };
+    let options = ImportOptions { without: vec!["b*".to_owned()], ..ImportOptions::default() };
     let plan = plan(&format!("{TWO}sentinel failover-timeout b x"), &options);
-    assert!(
-        !plan.is_refused() && plan.summary().ends_with("1 excluded"),
-        "{}",
-        plan.summary()
-    );
+    assert!(!plan.is_refused() && plan.summary().ends_with("1 excluded"), "{}", plan.summary());
 }
 
 #[test]
@@ -67,16 +54,9 @@ fn of_two_names_of_an_instance_the_one_that_is_asked_for_or_known_is_taken() {
         deeds.map(|change| matches!(change, ImportChange::Refused(_))).collect()
     };
     assert_eq!(refused(&plan(text, &ImportOptions::default())), [false, true]);
-    let without = ImportOptions {
-        without: vec!["a".to_owned()],
-        ..ImportOptions::default()
-    };
+    let without = ImportOptions { without: vec!["a".to_owned()], ..ImportOptions::default() };
     assert_eq!(refused(&plan(text, &without)), [false]);
-    let known = ImportPlan::new(
-        &parsed(text),
-        &having("old", "10.0.0.1:6379", &[]),
-        &ImportOptions::default(),
-    );
+    let known = ImportPlan::new(&parsed(text), &having("old", "10.0.0.1:6379", &[]), &ImportOptions::default());
     assert_eq!(refused(&known), [true, false], "{}", known.to_text());
 }
 
@@ -90,45 +70,21 @@ fn groups_of_a_sentinel_that_speaks_tls_to_redis_are_monitored_by_tls() {
         (plan.groups.iter().all(by_tls), noted, plan.new_primaries().is_empty())
     };
     assert_eq!(monitored("tls-replication yes\n"), (true, true, true));
-    assert_eq!(
-        monitored("tls-replication yes\ntls-replication no\nport 0\n"),
-        (false, false, false)
-    );
+    assert_eq!(monitored("tls-replication yes\ntls-replication no\nport 0\n"), (false, false, false));
 }
 
 #[test]
 fn what_cannot_be_seen_is_named_once() {
     for (text, reason) in [
-        (
-            "sentinel\u{a0}monitor a 10.0.0.1 6379 2\nsentinel auth-pass a x",
-            "U+00A0",
-        ),
-        (
-            "sentinel monitor a 10.0.0.1 6379 2\u{a0}\nsentinel auth-pass a x",
-            "U+00A0",
-        ),
-        (
-            "sentinel monitor a 10.0.0.1 6379 ${QUORUM}\nsentinel auth-pass a x",
-            "unexpanded placeholder",
-        ),
-        (
-            "sentinel monitor ${NAME} 10.0.0.1 6379 2\nsentinel auth-pass ${NAME} x",
-            "unexpanded placeholder",
-        ),
-        (
-            "sentinel monitor a 10.0.0.1 6379 2\nsentinel auth-pass a ${PASSWORD}",
-            "unexpanded placeholder",
-        ),
-        (
-            "sentinel monitor a {{ host }} 6379 2\nsentinel auth-pass a x",
-            "unexpanded placeholder",
-        ),
+        ("sentinel\u{a0}monitor a 10.0.0.1 6379 2\nsentinel auth-pass a x", "U+00A0"),
+        ("sentinel monitor a 10.0.0.1 6379 2\u{a0}\nsentinel auth-pass a x", "U+00A0"),
+        ("sentinel monitor a 10.0.0.1 6379 ${QUORUM}\nsentinel auth-pass a x", "unexpanded placeholder"),
+        ("sentinel monitor ${NAME} 10.0.0.1 6379 2\nsentinel auth-pass ${NAME} x", "unexpanded placeholder"),
+        ("sentinel monitor a 10.0.0.1 6379 2\nsentinel auth-pass a ${PASSWORD}", "unexpanded placeholder"),
+        ("sentinel monitor a {{ host }} 6379 2\nsentinel auth-pass a x", "unexpanded placeholder"),
     ] {
         let faults = parse_conf(text.as_bytes()).expect_err(text);
-        assert!(
-            faults.len() == 1 && faults[0].fault.contains(reason),
-            "{text}: {faults:?}"
-        );
+        assert!(faults.len() == 1 && faults[0].fault.contains(reason), "{text}: {faults:?}");
     }
     // A password that merely contains `${...}` is a random one, not an unexpanded placeholder.
     parsed("sentinel monitor a 10.0.0.1 6379 2\nsentinel auth-pass a x${y}z");
@@ -178,18 +134,9 @@ fn a_script_that_a_node_does_not_have_is_named_with_what_to_do() {
     let source = parsed(&format!("{ONE}sentinel notification-script a /opt/tell\n"));
     let plan = ImportPlan::new(&source, &present, &ImportOptions::default());
     let text = plan.groups[0].explain("ERR Notification script seems non existing or non executable");
-    assert!(
-        text.contains("/opt/tell") && text.contains("put the script on every node"),
-        "{text}"
-    );
+    assert!(text.contains("/opt/tell") && text.contains("put the script on every node"), "{text}");
     assert_eq!(plan.groups[0].explain("ERR something else"), "ERR something else");
-    let options = ImportOptions {
-        without_scripts: true,
-        ..ImportOptions::default()
-    };
+    let options = ImportOptions { without_scripts: true, ..ImportOptions::default() };
     let plan = ImportPlan::new(&source, &present, &options).to_text();
-    assert!(
-        plan.contains("notification-script is not imported: --without-scripts"),
-        "{plan}"
-    );
+    assert!(plan.contains("notification-script is not imported: --without-scripts"), "{plan}");
 }

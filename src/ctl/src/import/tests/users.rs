@@ -16,15 +16,10 @@ fn plan(conf: &str, listed: &[&str], secrets: SecretPolicy) -> Vec<UserPlan> {
 #[test]
 fn a_required_password_is_that_of_the_default_user_and_never_shown() {
     let users = plan("requirepass secret\n", &[UNTOUCHED], SecretPolicy::Keep);
-    let [default] = users.as_slice() else {
-        panic!("{users:?}")
-    };
+    let [default] = users.as_slice() else { panic!("{users:?}") };
     assert_eq!((&default.change, default.name.as_str()), (&UserChange::Add, "default"));
     assert_eq!(default.shown, "on ****** ~* &* +@all");
-    assert_eq!(
-        default.request(),
-        ["ACL", "SETUSER", "default", "resetpass", &format!("#{HASH}")]
-    );
+    assert_eq!(default.request(), ["ACL", "SETUSER", "default", "resetpass", &format!("#{HASH}")]);
     assert!(default.restricts_anonymous_clients());
     assert!(!format!("{users:?}").contains(HASH));
     assert!(plan("requirepass \"\"\n", &[UNTOUCHED], SecretPolicy::Keep).is_empty());
@@ -35,17 +30,13 @@ fn what_the_cluster_has_already_needs_nothing() {
     let conf = "requirepass ignored\nuser app on >secret resetchannels &+switch-master -@all +ping (+info)\n\
                 user default off >secret ~* &* +@all\n";
     let users = plan(conf, &[UNTOUCHED], SecretPolicy::Keep);
-    assert_eq!(
-        users.iter().map(|user| user.name.as_str()).collect::<Vec<_>>(),
-        ["app", "default"]
-    );
+    assert_eq!(users.iter().map(|user| user.name.as_str()).collect::<Vec<_>>(), ["app", "default"]);
     let present = cfgserver_model::access::Users::default();
     let listed: Vec<String> = users
         .iter()
         .map(|user| {
-            let made = present
-                .preview_rules(&user.name, &user.rules, &cfgserver_model::access::PermissiveVocabulary)
-                .unwrap();
+            let made =
+                present.preview_rules(&user.name, &user.rules, &cfgserver_model::access::PermissiveVocabulary).unwrap();
             format!("user {} {made}", user.name)
         })
         .collect();
@@ -73,21 +64,10 @@ fn a_cluster_that_serves_clients_without_a_login_stays_open() {
     let all = "requirepass secret\nuser app on >secret +ping\n";
     assert_eq!(left(all, &[UNTOUCHED]), ["user app", "requirepass default"]);
     let with_users = [UNTOUCHED, "user ops on nopass ~* &* +@all"];
-    assert_eq!(
-        left(all, &with_users),
-        ["requirepass default"],
-        "nobody needs a new login"
-    );
-    assert!(
-        left(all, &["user default off ~* &* +@all"]).is_empty(),
-        "everybody logs in"
-    );
+    assert_eq!(left(all, &with_users), ["requirepass default"], "nobody needs a new login");
+    assert!(left(all, &["user default off ~* &* +@all"]).is_empty(), "everybody logs in");
 
-    let mut plan = ImportPlan::new(
-        &parsed(all),
-        &having("a", "10.0.0.1:6379", &[]),
-        &ImportOptions::default(),
-    );
+    let mut plan = ImportPlan::new(&parsed(all), &having("a", "10.0.0.1:6379", &[]), &ImportOptions::default());
     plan.users = parsed(all).users.plan(&Default::default(), SecretPolicy::Keep);
     leave_open(&mut plan.users, &Default::default());
     assert!(plan.is_done());
@@ -96,10 +76,7 @@ fn a_cluster_that_serves_clients_without_a_login_stays_open() {
         text.contains("= user default: requirepass is not imported") && text.contains("--users imports it"),
         "{text}"
     );
-    assert!(
-        text.ends_with("users: 0 to set, 0 unchanged, 2 not imported (--users)\n"),
-        "{text}"
-    );
+    assert!(text.ends_with("users: 0 to set, 0 unchanged, 2 not imported (--users)\n"), "{text}");
 }
 
 #[test]
@@ -122,25 +99,18 @@ fn an_acl_file_replaces_the_required_password() {
     let mut open = |path: &std::path::Path| {
         opened.push(path.to_owned());
         let content = b"user app on >sec\"ret +ping\n\nuser ops on nopass +@all\n".to_vec();
-        Ok(vec![IncludedFile {
-            name: path.display().to_string(),
-            content,
-        }])
+        Ok(vec![IncludedFile { name: path.display().to_string(), content }])
     };
     let conf = b"requirepass secret\naclfile users.acl\ndir /etc/redis\n";
     let source = read_conf(conf, &mut open).checked().unwrap();
     assert_eq!(opened, [std::path::Path::new("/etc/redis/users.acl")]);
-    let users = source
-        .users
-        .plan(&cfgserver_model::access::Users::default(), SecretPolicy::Keep);
+    let users = source.users.plan(&cfgserver_model::access::Users::default(), SecretPolicy::Keep);
     let names: Vec<&str> = users.iter().map(|user| user.name.as_str()).collect();
     assert_eq!(names, ["app", "ops"], "{}", UserName::DEFAULT);
     let both = read_conf(b"user app on\naclfile users.acl\n", &mut |_| Ok(Vec::new()));
     let faults = both.checked().unwrap_err();
     assert!(
-        faults[0]
-            .to_string()
-            .contains("aclfile: Redis does not allow it together with user directives"),
+        faults[0].to_string().contains("aclfile: Redis does not allow it together with user directives"),
         "{faults:?}"
     );
 }

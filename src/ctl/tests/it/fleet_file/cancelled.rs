@@ -12,10 +12,7 @@ const BEFORE: &str = "[pools.p]\ndistribution = \"modula\"\nservers = [\n\
                       { name = \"s1\", instances = [\"10.1.0.1:1\", \"10.2.0.1:1\"] },\n]\n";
 
 fn after() -> String {
-    BEFORE.replace(
-        "\n]\n",
-        "\n{ name = \"b-s1\", instances = [\"10.1.0.3:1\", \"10.2.0.3:1\"] },\n]\n",
-    )
+    BEFORE.replace("\n]\n", "\n{ name = \"b-s1\", instances = [\"10.1.0.3:1\", \"10.2.0.3:1\"] },\n]\n")
 }
 
 fn splits(changes: &[FleetPlanLine]) -> usize {
@@ -29,10 +26,7 @@ fn cancelled(begin: &FleetRequest) -> Cluster {
     cluster.apply(BEFORE);
     assert_eq!(splits(&cluster.apply_request(begin).changes), 1);
     let group = cluster.state.group_named("p-s1").unwrap().id;
-    let change = PlannedWorkChange::Members {
-        group,
-        change: MembersChange::Cancel,
-    };
+    let change = PlannedWorkChange::Members { group, change: MembersChange::Cancel };
     cluster.done(Command::Planned { change });
     assert_eq!(cluster.state.splits().count(), 0);
     cluster
@@ -41,10 +35,7 @@ fn cancelled(begin: &FleetRequest) -> Cluster {
 #[test]
 fn a_cancelled_split_begins_again_only_with_overwrite() {
     let file = request(&after());
-    let partial = FleetRequest {
-        only: vec!["p".to_owned()],
-        ..file.clone()
-    };
+    let partial = FleetRequest { only: vec!["p".to_owned()], ..file.clone() };
     for begin in [&file, &partial] {
         let mut cluster = cancelled(begin);
         // Every night.
@@ -57,14 +48,8 @@ fn a_cancelled_split_begins_again_only_with_overwrite() {
         }
         let other = request(&after().replace("10.1.0.3", "10.1.0.4"));
         let (code, text) = cluster.refusal(&other);
-        assert!(
-            code == "CONFLICT" && text.contains("cfgserver apply fleet.toml --overwrite"),
-            "{text}"
-        );
-        let overwrite = FleetRequest {
-            overwrite: true,
-            ..file.clone()
-        };
+        assert!(code == "CONFLICT" && text.contains("cfgserver apply fleet.toml --overwrite"), "{text}");
+        let overwrite = FleetRequest { overwrite: true, ..file.clone() };
         assert_eq!(splits(&cluster.apply_request(&overwrite).changes), 1);
         assert!(cluster.plan(&file).0.kept.is_empty(), "it is on its way");
     }
@@ -79,10 +64,7 @@ fn the_command_that_begins_a_cancelled_split_again_lets_its_instances_join() {
     cluster.filled = copies.unwrap().1.instances.iter().copied().collect();
     let (plan, _) = cluster.plan(&file);
     assert_eq!(plan.holding.len(), cluster.filled.len());
-    let typed = format!(
-        "cfgserver apply fleet.toml --overwrite --discard-data {}",
-        plan.holding[0]
-    );
+    let typed = format!("cfgserver apply fleet.toml --overwrite --discard-data {}", plan.holding[0]);
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains(&typed), "{shown}");
     (file.overwrite, file.discard_data) = (true, plan.holding);
@@ -96,10 +78,7 @@ fn a_file_that_had_no_split_meanwhile_begins_it() {
     // The names of both servers stay in the ring, with the group that has the keys.
     let without = BEFORE.replace("\n]\n", "\n{ name = \"b-s1\", group = \"p-s1\" },\n]\n");
     cluster.apply(&without);
-    let again = FleetRequest {
-        revision: Some(cluster.state.revision()),
-        ..file
-    };
+    let again = FleetRequest { revision: Some(cluster.state.revision()), ..file };
     assert_eq!(splits(&cluster.apply_request(&again).changes), 1);
 }
 
@@ -120,8 +99,5 @@ fn a_file_replaces_a_later_ring_of_proxies_only_if_it_is_meant() {
     file.allow_key_moves = vec![PoolName::new("p").unwrap()];
     let before = cluster.state.pool("p").unwrap().changed;
     cluster.apply_request(&file);
-    assert!(
-        cluster.state.pool("p").unwrap().changed > before,
-        "proxies get the ring of the file"
-    );
+    assert!(cluster.state.pool("p").unwrap().changed > before, "proxies get the ring of the file");
 }

@@ -42,24 +42,11 @@ fn name(text: &str) -> GroupName {
 fn a_fleet_has_its_pools_groups_and_inherited_settings() {
     let fleet = good(FLEET).fleet;
     let (pool_name, pool) = fleet.pools.first_key_value().unwrap();
-    assert_eq!(
-        (pool.rules.hash, pool.rules.distribution),
-        (KeyHash::Murmur, Distribution::Ketama)
-    );
-    let servers: Vec<_> = pool
-        .servers
-        .iter()
-        .map(|server| (server.group.as_str(), server.weight))
-        .collect();
-    assert_eq!(
-        servers,
-        [("sigma-server001", 1), ("sigma-server002", 2), ("orders-3", 1)]
-    );
+    assert_eq!((pool.rules.hash, pool.rules.distribution), (KeyHash::Murmur, Distribution::Ketama));
+    let servers: Vec<_> = pool.servers.iter().map(|server| (server.group.as_str(), server.weight)).collect();
+    assert_eq!(servers, [("sigma-server001", 1), ("sigma-server002", 2), ("orders-3", 1)]);
     let own = &fleet.groups[&name("sigma-server002")];
-    assert_eq!(
-        own.instances,
-        ["10.1.0.1:6402".parse().unwrap(), "10.2.0.1:6402".parse().unwrap()]
-    );
+    assert_eq!(own.instances, ["10.1.0.1:6402".parse().unwrap(), "10.2.0.1:6402".parse().unwrap()]);
     assert_eq!(fleet.pool_settings[pool_name].settings, [Setting::Quorum(3)]);
     assert!(own.own.is_empty());
     assert_eq!(fleet.defaults.settings, [Setting::DownAfterMs(3_000)]);
@@ -71,10 +58,7 @@ fn a_fleet_has_its_pools_groups_and_inherited_settings() {
 fn a_file_means_the_same_in_every_form_in_which_people_save_it() {
     let expected = good(FLEET).fleet;
     let with_comment = FLEET.replace("# the file", "# Gr\u{fc}nwald: the file");
-    let latin1: Vec<u8> = with_comment
-        .chars()
-        .map(|letter| u8::try_from(letter).unwrap())
-        .collect();
+    let latin1: Vec<u8> = with_comment.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
     let spelled = FLEET
         .replace("down-after-milliseconds = 3000", "Down_After_Milliseconds = \"3000\"")
         .replace("\"10.1.0.1:6401\"", "\"10.1.0.1:6401 \"")
@@ -99,11 +83,7 @@ fn a_fleet_may_stand_in_several_files() {
     let files = [source("a.toml", format!("[groups.{second}")), source("b.toml", first)];
     assert_eq!(parse(&files).unwrap().fleet, good(FLEET).fleet);
     let twice = parse(&[source("a.toml", FLEET), source("b.toml", first)]).unwrap_err();
-    assert!(
-        lines(&twice).contains("b.toml:11: pools sigma is already defined at a.toml:11"),
-        "{}",
-        lines(&twice)
-    );
+    assert!(lines(&twice).contains("b.toml:11: pools sigma is already defined at a.toml:11"), "{}", lines(&twice));
 }
 
 #[test]
@@ -111,16 +91,10 @@ fn what_is_written_is_read_back() {
     let fleet = good(FLEET).fleet;
     let text = format!("# a comment\n{}", to_toml(&fleet));
     assert_eq!(good(&text).fleet, fleet, "{text}");
-    assert!(
-        text.contains("{ name = \"server003\", group = "),
-        "it has settings of its own: {text}"
-    );
+    assert!(text.contains("{ name = \"server003\", group = "), "it has settings of its own: {text}");
     let plain = FLEET.replace("quorum = 3\n", "").replace("quorum = 2\n", "");
     let text = to_toml(&good(&plain).fleet);
-    assert!(
-        text.contains("{ name = \"server001\", instances = [\"10.1.0.1:6401\", "),
-        "{text}"
-    );
+    assert!(text.contains("{ name = \"server001\", instances = [\"10.1.0.1:6401\", "), "{text}");
     assert!(text.contains("[defaults]\ndown-after-milliseconds = 3000\n"), "{text}");
     assert_eq!(good(&text).fleet, good(&plain).fleet, "{text}");
 }
@@ -133,62 +107,18 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
             "down-after-miliseconds",
             "fleet.toml:9: [defaults] has no option 'down-after-miliseconds'; did you mean down-after-milliseconds?",
         ),
-        (
-            "= 3000",
-            "= 3",
-            "fleet.toml:9: down-after-milliseconds: the unit is milliseconds, and the minimum is 10",
-        ),
-        (
-            "\"murmur\"",
-            "\"murmer\"",
-            "fleet.toml:12: hash: unknown value 'murmer'; did you mean murmur?",
-        ),
-        (
-            "hash-tag",
-            "hash-tags",
-            "fleet.toml:14: [pools.sigma] has no option 'hash-tags'; did you mean hash-tag?",
-        ),
-        (
-            "weight = 2",
-            "weight = 0",
-            "fleet.toml:18: pool sigma: server 'server002' has weight 0: use 1 or more",
-        ),
-        (
-            "\"server002\"",
-            "\"server001\"",
-            "fleet.toml:18: pool sigma: server 'server001' is listed twice",
-        ),
-        (
-            "\"server002\"",
-            "\"\"",
-            "fleet.toml:18: name: a server name must be 1 to 260 bytes",
-        ),
-        (
-            "10.2.0.1:6402",
-            "10.2.0.1:6401",
-            "fleet.toml:18: 10.2.0.1:6401 is already an instance of sigma-server001",
-        ),
-        (
-            "10.2.0.1:6402",
-            "redis-1",
-            "fleet.toml:18: instances: 'redis-1' is not IP:PORT or NAME:PORT",
-        ),
-        (
-            "10.2.0.1:6402",
-            "10.2.0.1",
-            "fleet.toml:18: instances: '10.2.0.1' is not IP:PORT",
-        ),
-        (
-            "group =",
-            "groupe =",
-            "fleet.toml:19: a server has no option 'groupe'; did you mean group?",
-        ),
+        ("= 3000", "= 3", "fleet.toml:9: down-after-milliseconds: the unit is milliseconds, and the minimum is 10"),
+        ("\"murmur\"", "\"murmer\"", "fleet.toml:12: hash: unknown value 'murmer'; did you mean murmur?"),
+        ("hash-tag", "hash-tags", "fleet.toml:14: [pools.sigma] has no option 'hash-tags'; did you mean hash-tag?"),
+        ("weight = 2", "weight = 0", "fleet.toml:18: pool sigma: server 'server002' has weight 0: use 1 or more"),
+        ("\"server002\"", "\"server001\"", "fleet.toml:18: pool sigma: server 'server001' is listed twice"),
+        ("\"server002\"", "\"\"", "fleet.toml:18: name: a server name must be 1 to 260 bytes"),
+        ("10.2.0.1:6402", "10.2.0.1:6401", "fleet.toml:18: 10.2.0.1:6401 is already an instance of sigma-server001"),
+        ("10.2.0.1:6402", "redis-1", "fleet.toml:18: instances: 'redis-1' is not IP:PORT or NAME:PORT"),
+        ("10.2.0.1:6402", "10.2.0.1", "fleet.toml:18: instances: '10.2.0.1' is not IP:PORT"),
+        ("group =", "groupe =", "fleet.toml:19: a server has no option 'groupe'; did you mean group?"),
         ("quorum = 2", "quorum = 2\nquorum = 3", "fleet.toml:25: "),
-        (
-            "quorum = 2",
-            "quorum = 2\nQuorum = 3",
-            "fleet.toml:25: quorum is set twice",
-        ),
+        ("quorum = 2", "quorum = 2\nQuorum = 3", "fleet.toml:25: quorum is set twice"),
         ("quorum = 2", "quorum =", "fleet.toml:24: "),
         ("quorum = 2", "quorum = \u{a0}2", "U+00A0"),
         (
@@ -201,16 +131,8 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
             "notification-script = \"/bin/a\"",
             "fleet.toml:24: notification-script: cannot be set in a fleet file",
         ),
-        (
-            "quorum = 2",
-            "redis = 1",
-            "fleet.toml:24: expected [groups.orders-3.redis], followed by Redis settings",
-        ),
-        (
-            "[zones]",
-            "[zone]",
-            "fleet.toml:4: the file has no option 'zone'; did you mean zones?",
-        ),
+        ("quorum = 2", "redis = 1", "fleet.toml:24: expected [groups.orders-3.redis], followed by Redis settings"),
+        ("[zones]", "[zone]", "fleet.toml:4: the file has no option 'zone'; did you mean zones?"),
         ("10.1.0.0/16", "10.1.0.0", "fleet.toml:5: a: expected a network"),
         (
             "10.1.0.0/16",
@@ -224,10 +146,7 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
         assert!(!faults.contains("secret"), "{faults}");
     }
     let empty = lines(&read("[pools.sigma]\nservers = []\n").unwrap_err());
-    assert!(
-        empty.contains("fleet.toml:1: pool sigma: a pool needs at least one server"),
-        "{empty}"
-    );
+    assert!(empty.contains("fleet.toml:1: pool sigma: a pool needs at least one server"), "{empty}");
     let both = read("[pools.a]\nservers = [ { name = \"x\", group = \"g\", instances = [\"10.0.0.1:1\"] } ]\n");
     assert!(lines(&both.unwrap_err()).contains("fleet.toml:2: server x has both instances and group"));
 }
@@ -240,10 +159,7 @@ fn the_manual_names_every_option() {
         let row = manual.lines().find(|line| line.starts_with(&format!("| {part} |")));
         let row = row.unwrap_or_else(|| panic!("the manual has no row for {part}"));
         for option in options {
-            assert!(
-                row.contains(&format!("`{option}`")),
-                "{part}: {option} is not in the manual"
-            );
+            assert!(row.contains(&format!("`{option}`")), "{part}: {option} is not in the manual");
         }
     }
 }

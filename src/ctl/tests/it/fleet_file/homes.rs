@@ -24,10 +24,9 @@ fn a_home_is_planned_and_exported_and_proxies_stay_as_they_are() {
     cluster.apply(&(REGIONS.to_owned() + FLEET));
     let version = |cluster: &Cluster| cluster.state.pool("sigma").unwrap().version;
     let before = version(&cluster);
-    for (region, line) in [
-        ("sh", "2 groups have no instance in the home region sh"),
-        ("nj", "cfgserver region home --pool sigma"),
-    ] {
+    for (region, line) in
+        [("sh", "2 groups have no instance in the home region sh"), ("nj", "cfgserver region home --pool sigma")]
+    {
         let shown = show_plan(&cluster.apply(&at_home(region)), "fleet.toml", PlanDetail::Full);
         assert!(shown.contains(line), "{shown}");
     }
@@ -51,8 +50,5 @@ fn a_home_that_cannot_be_is_refused() {
     assert!(orphan.contains("there is no region nj"), "{orphan}");
     let second = "[pools.tau]\nhome = \"bj\"\nservers = [{ name = \"s\", group = \"sigma-server001\" }]\n";
     let two = refusals(&cluster, &(at_home("nj") + second));
-    assert!(
-        two.contains("another pool that shares its group sigma-server001 has home region bj"),
-        "{two}"
-    );
+    assert!(two.contains("another pool that shares its group sigma-server001 has home region bj"), "{two}");
 }

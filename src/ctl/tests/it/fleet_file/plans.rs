@@ -91,11 +91,7 @@ impl Cluster {
     pub(super) fn done(&mut self, command: Command) {
         let at = Timestamp(1);
         let applied = apply(&mut self.state, &Entry::new(command, at));
-        assert!(
-            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
-            "{:?}",
-            applied.outcome
-        );
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{:?}", applied.outcome);
     }
 
     /// Turns a group's failover off until a time that the state's clock has passed, and the wall clock has not.
@@ -129,10 +125,7 @@ impl Cluster {
                 new_instances: &seen,
                 keys: &keys,
                 joining_instances: &newcomers,
-                data: &|_| JoinRequirements {
-                    release: self.release.clone(),
-                    ..JoinRequirements::default()
-                },
+                data: &|_| JoinRequirements { release: self.release.clone(), ..JoinRequirements::default() },
                 samples: &self.samples,
                 agentless_proxies: &|_| self.old_proxies.clone(),
                 forks: &|_| self.forks.clone(),
@@ -146,10 +139,7 @@ impl Cluster {
     }
 
     fn newcomer(&self, address: Address) -> InstanceInfo {
-        InstanceInfo {
-            keys: if self.filled.contains(&address) { 1_204 } else { 0 },
-            ..empty(address)
-        }
+        InstanceInfo { keys: if self.filled.contains(&address) { 1_204 } else { 0 }, ..empty(address) }
     }
 
     #[track_caller]
@@ -183,10 +173,7 @@ fn empty(address: Address) -> InstanceInfo {
 }
 
 pub(super) fn request(text: &str) -> FleetRequest {
-    FleetRequest {
-        fleet: good(text).fleet,
-        ..FleetRequest::default()
-    }
+    FleetRequest { fleet: good(text).fleet, ..FleetRequest::default() }
 }
 
 fn pool(name: &str) -> PoolName {
@@ -200,21 +187,12 @@ fn an_applied_file_leaves_nothing_to_do_and_the_next_one_its_difference() {
     assert_eq!(first.changes.len(), 3, "two groups and the pool: {first:?}");
     let shown = show_plan(&first, "fleet.toml", PlanDetail::Short);
     assert!(shown.contains("+ pool sigma: 2 servers (ketama, fnv1a_64)"), "{shown}");
-    assert!(
-        shown.contains("+ 2 groups\n    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401\n"),
-        "{shown}"
-    );
-    assert!(
-        shown.contains("0 groups to change, 2 to add, 0 to remove. Nothing was done."),
-        "{shown}"
-    );
+    assert!(shown.contains("+ 2 groups\n    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401\n"), "{shown}");
+    assert!(shown.contains("0 groups to change, 2 to add, 0 to remove. Nothing was done."), "{shown}");
     let (again, change) = cluster.plan(&request(FLEET));
     assert_eq!((again.changes, change), (vec![], FleetChange::default()));
     assert_eq!(again.unfinished.len(), 2, "the empty instances have yet to follow");
-    let old = InstancePlanInfo {
-        needs_upgrade: true,
-        ..InstancePlanInfo::default()
-    };
+    let old = InstancePlanInfo { needs_upgrade: true, ..InstancePlanInfo::default() };
     cluster.instances.insert("10.2.0.1:6401".parse().unwrap(), old);
     let (again, _) = cluster.plan(&request(FLEET));
     assert_eq!(again.unfinished.len(), 1, "one needs its upgrade first");
@@ -233,31 +211,16 @@ fn a_change_that_moves_keys_needs_the_name_of_its_pool() {
     assert_eq!(code, "MOVESKEYS");
     assert!(text.contains("a new server in pool sigma moves 3"), "a third: {text}");
     assert!(text.contains("of 2000 keys missing"), "{text}");
-    assert!(
-        text.contains("cfgserver apply fleet.toml --allow-key-moves sigma"),
-        "{text}"
-    );
+    assert!(text.contains("cfgserver apply fleet.toml --allow-key-moves sigma"), "{text}");
     for (before, after, cause) in [
-        (
-            "[pools.sigma]",
-            "[pools.sigma]\nhash = \"md5\"",
-            "changing the hash in pool sigma",
-        ),
+        ("[pools.sigma]", "[pools.sigma]\nhash = \"md5\"", "changing the hash in pool sigma"),
         (
             "server002\", instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"]",
             "server2\", group = \"sigma-server002\"",
             "renaming a server in pool sigma moves",
         ),
-        (
-            "[pools.sigma]",
-            "[pools.sigma]\nhash-tag = \"{}\"",
-            "changing the hash tag in pool sigma",
-        ),
-        (
-            "6402\"] }",
-            "6402\"], weight = 3 }",
-            "changing the weight of server server002",
-        ),
+        ("[pools.sigma]", "[pools.sigma]\nhash-tag = \"{}\"", "changing the hash tag in pool sigma"),
+        ("6402\"] }", "6402\"], weight = 3 }", "changing the weight of server server002"),
         (
             "server002\", instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"]",
             "server002\", group = \"sigma-server001\"",
@@ -280,10 +243,7 @@ fn another_order_of_servers_moves_nothing() {
     let mut lines: Vec<&str> = FLEET.lines().collect();
     lines.swap(3, 4);
     let plan = cluster.apply(&lines.join("\n"));
-    assert!(
-        show_plan(&plan, "f", PlanDetail::Short).contains("none are remapped"),
-        "{plan:?}"
-    );
+    assert!(show_plan(&plan, "f", PlanDetail::Short).contains("none are remapped"), "{plan:?}");
 }
 
 #[test]
@@ -304,16 +264,9 @@ fn bad_input_is_refused_with_what_to_type() {
         "CANNOTJOIN",
         "10.1.0.1:6401 belongs to group sigma-server001: write group = \"sigma-server001\"",
     );
-    refused(
-        "[groups.x]\nquorum = 2",
-        "UNKNOWNGROUP",
-        "the cluster has no group x: add its instances",
-    );
+    refused("[groups.x]\nquorum = 2", "UNKNOWNGROUP", "the cluster has no group x: add its instances");
     refused("cluster = \"20be\"", "WRONGCLUSTER", "this is cluster 7f3a91c2");
-    let misnamed = FleetRequest {
-        only: vec!["sigm".to_owned()],
-        ..request(FLEET)
-    };
+    let misnamed = FleetRequest { only: vec!["sigm".to_owned()], ..request(FLEET) };
     assert!(cluster.refusal(&misnamed).1.contains("--only sigm"));
 }
 
@@ -324,32 +277,15 @@ fn a_group_moves_to_other_instances_and_the_next_plan_shows_what_is_left() {
     let text = FLEET.replace("10.1.0.1:6402", "10.1.0.9:6402");
     let plan = cluster.apply(&text);
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
-    assert!(
-        shown.contains("~ 1 group: instances\n    sigma-server002   10.1.0.1:6402 -> 10.1.0.9:6402\n"),
-        "{shown}"
-    );
-    assert!(
-        shown.contains("moves      1 primary, 4 at a time, no writes lost"),
-        "{shown}"
-    );
+    assert!(shown.contains("~ 1 group: instances\n    sigma-server002   10.1.0.1:6402 -> 10.1.0.9:6402\n"), "{shown}");
+    assert!(shown.contains("moves      1 primary, 4 at a time, no writes lost"), "{shown}");
     let (again, change) = cluster.plan(&request(&text));
-    assert_eq!(
-        (again.changes, change),
-        (vec![], FleetChange::default()),
-        "it is on its way"
-    );
-    let waits: Vec<_> = again
-        .unfinished
-        .iter()
-        .map(|waits| (waits.instance.to_string(), waits.leaves))
-        .collect();
+    assert_eq!((again.changes, change), (vec![], FleetChange::default()), "it is on its way");
+    let waits: Vec<_> = again.unfinished.iter().map(|waits| (waits.instance.to_string(), waits.leaves)).collect();
     assert!(waits.contains(&("10.1.0.9:6402".to_owned(), false)), "{waits:?}");
     assert!(waits.contains(&("10.1.0.1:6402".to_owned(), true)), "{waits:?}");
     // An old file takes the fleet back only with a revision.
-    let wanted = FleetRequest {
-        revision: Some(cluster.state.revision()),
-        ..request(FLEET)
-    };
+    let wanted = FleetRequest { revision: Some(cluster.state.revision()), ..request(FLEET) };
     let back = cluster.apply_request(&wanted);
     assert_eq!(back.changes.len(), 1, "it can be taken back: {back:?}");
 }
@@ -363,15 +299,9 @@ fn what_others_changed_since_the_last_apply_is_left_alone() {
     let settings = vec![Setting::DownAfterMs(60_000)];
     cluster.done(Command::Set { name, settings });
     let (plan, change) = cluster.plan(&request(&text));
-    assert_eq!(
-        (plan.refused.len(), plan.changes.len(), change),
-        (0, 0, FleetChange::default())
-    );
+    assert_eq!((plan.refused.len(), plan.changes.len(), change), (0, 0, FleetChange::default()));
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
-    assert!(
-        shown.contains("sigma-server001   down-after-milliseconds 3000 -> 60000"),
-        "{shown}"
-    );
+    assert!(shown.contains("sigma-server001   down-after-milliseconds 3000 -> 60000"), "{shown}");
 }
 
 #[test]
@@ -387,10 +317,7 @@ fn what_is_in_no_file_goes_only_with_its_number() {
     cluster.apply(FLEET);
     let mut wanted = request("[zones]\na = \"10.1.0.0/16\"");
     let (plan, _) = cluster.plan(&wanted);
-    assert_eq!(
-        plan.unlisted,
-        ["pool sigma", "group sigma-server001", "group sigma-server002"]
-    );
+    assert_eq!(plan.unlisted, ["pool sigma", "group sigma-server001", "group sigma-server002"]);
     wanted.prune = Some(2);
     let (_, text) = cluster.refusal(&wanted);
     assert!(
@@ -401,11 +328,7 @@ fn what_is_in_no_file_goes_only_with_its_number() {
     );
     wanted.prune = Some(3);
     cluster.apply_request(&wanted);
-    assert_eq!(
-        (cluster.state.pool_count(), cluster.state.group_count()),
-        (0, 1),
-        "what apply did not make stays"
-    );
+    assert_eq!((cluster.state.pool_count(), cluster.state.group_count()), (0, 1), "what apply did not make stays");
 }
 
 #[test]
@@ -424,10 +347,7 @@ fn an_old_file_and_an_old_plan_are_refused() {
     assert!(shown.contains("~ pool sigma: read-replicas true -> false"), "{shown}");
     old.revision = Some(planned_on);
     let (code, text) = cluster.refusal(&old);
-    assert!(
-        code == "CONFLICT" && text.contains("1 of 1 changed after revision"),
-        "{text}"
-    );
+    assert!(code == "CONFLICT" && text.contains("1 of 1 changed after revision"), "{text}");
     old.revision = Some(cluster.state.revision());
     cluster.apply_request(&old);
 }
@@ -440,23 +360,12 @@ fn a_file_that_has_the_changes_of_others_is_no_conflict() {
     let [first, second, new]: [Address; 3] =
         ["10.1.0.1:6401", "10.2.0.1:6401", "10.1.0.9:6401"].map(|text| text.parse().unwrap());
     let group = cluster.state.group_named("sigma-server001").unwrap().clone();
-    let member = Member {
-        run_id: Some(RunId::new("new")),
-        synced: true,
-        ..Member::default()
-    };
-    cluster.done(Command::Learn {
-        group: group.id,
-        on: group.version,
-        members: BTreeMap::from([(new, member)]),
-    });
+    let member = Member { run_id: Some(RunId::new("new")), synced: true, ..Member::default() };
+    cluster.done(Command::Learn { group: group.id, on: group.version, members: BTreeMap::from([(new, member)]) });
     let moved = |to: &str| request(&FLEET.replace("10.1.0.1:6401", to));
     let (plan, _) = cluster.plan(&moved("10.1.0.9:6401"));
     let leaves = |line: &FleetPlanLine| matches!(line, FleetPlanLine::ChangeInstances { leaving, joining, .. } if *leaving == [first] && joining.is_empty());
-    assert!(
-        plan.refused.is_empty() && plan.changes.iter().any(leaves),
-        "the old one is left: {plan:?}"
-    );
+    assert!(plan.refused.is_empty() && plan.changes.iter().any(leaves), "the old one is left: {plan:?}");
 
     // An operator has the second one leave, and the file does not know that.
     let change = MembersChange::Want(DesiredMembers {
@@ -466,9 +375,7 @@ fn a_file_that_has_the_changes_of_others_is_no_conflict() {
         ..DesiredMembers::default()
     });
     let group = group.id;
-    cluster.done(Command::Planned {
-        change: PlannedWorkChange::Members { group, change },
-    });
+    cluster.done(Command::Planned { change: PlannedWorkChange::Members { group, change } });
     let (code, text) = cluster.refusal(&moved("10.1.0.7:6401"));
     assert!(code == "CONFLICT" && text.contains("the last apply set"), "{text}");
 }

@@ -18,10 +18,7 @@ fn another_number_of_requests_is_planned_exported_and_remembered_and_proxies_sta
     let before = version(&cluster);
     let limited = FLEET.replace("servers = [", &format!("{LINE}servers = ["));
     let shown = show_plan(&cluster.apply(&limited), "fleet.toml", PlanDetail::Full);
-    assert!(
-        shown.contains("requests-per-second") && shown.contains("50000"),
-        "{shown}"
-    );
+    assert!(shown.contains("requests-per-second") && shown.contains("50000"), "{shown}");
     assert_eq!(version(&cluster), before);
     assert_eq!(cluster.plan(&request(&limited)).0.changes, []);
 
@@ -29,16 +26,9 @@ fn another_number_of_requests_is_planned_exported_and_remembered_and_proxies_sta
     assert!(exported.contains(LINE), "{exported}");
     assert_eq!(good(&exported).fleet.pools, good(&limited).fleet.pools);
     let history = cluster.state.history();
-    assert!(
-        history
-            .latest(ObjectKind::Pool, "sigma", "requests-per-second")
-            .is_some()
-    );
+    assert!(history.latest(ObjectKind::Pool, "sigma", "requests-per-second").is_some());
 
-    cluster.apply_request(&FleetRequest {
-        revision: Some(cluster.state.revision()),
-        ..request(FLEET)
-    });
+    cluster.apply_request(&FleetRequest { revision: Some(cluster.state.revision()), ..request(FLEET) });
     assert!(!to_toml(&current_fleet(&cluster.state)).contains("requests-per-second"));
     assert_eq!(version(&cluster), before);
 }

@@ -26,25 +26,16 @@ cache:
 ";
 
 fn file(name: &str, text: &str) -> ProxyFile {
-    ProxyFile {
-        name: name.to_owned(),
-        pools: read_pools(text.as_bytes()).unwrap(),
-    }
+    ProxyFile { name: name.to_owned(), pools: read_pools(text.as_bytes()).unwrap() }
 }
 
 /// A cluster that knows the first server's group by a member that is no primary any more.
 fn known() -> ImportContext {
     let instances = ["10.2.0.1:6401", "10.1.0.1:6401"].map(|text| text.parse().unwrap());
-    let group = FleetGroup {
-        instances: instances.to_vec(),
-        ..FleetGroup::default()
-    };
+    let group = FleetGroup { instances: instances.to_vec(), ..FleetGroup::default() };
     let mut cluster = Fleet::default();
     cluster.groups.insert(GroupName::new("shard-1").unwrap(), group);
-    ImportContext {
-        cluster,
-        ..ImportContext::default()
-    }
+    ImportContext { cluster, ..ImportContext::default() }
 }
 
 fn servers(imported: &ProxyImport, pool: &str) -> Vec<String> {
@@ -66,12 +57,7 @@ fn servers_keep_their_places_in_the_ring_and_find_their_groups() {
             "alias 1 sigma-10.1.0.9:6403",
         ]
     );
-    assert!(
-        imported
-            .notes
-            .iter()
-            .any(|note| note.contains("pool cache was skipped: it is a memcached pool"))
-    );
+    assert!(imported.notes.iter().any(|note| note.contains("pool cache was skipped: it is a memcached pool")));
     let text = to_toml(&imported.fleet);
     assert_eq!(good(&text).fleet, imported.fleet, "{text}");
 }
@@ -80,10 +66,7 @@ fn servers_keep_their_places_in_the_ring_and_find_their_groups() {
 #[test]
 fn groups_of_a_sentinel_conf_need_no_pool() {
     let mut known = known();
-    let instance = |text: &str| FleetGroup {
-        instances: vec![text.parse().unwrap()],
-        ..FleetGroup::default()
-    };
+    let instance = |text: &str| FleetGroup { instances: vec![text.parse().unwrap()], ..FleetGroup::default() };
     // The last one is in the cluster by another name.
     for (name, address) in [("orders", "10.3.0.1:6379"), ("former", "10.2.0.1:6401")] {
         let name = GroupName::new(name).unwrap();
@@ -98,9 +81,7 @@ fn groups_of_a_sentinel_conf_need_no_pool() {
 
 #[test]
 fn proxies_that_disagree_are_named_with_the_share_of_keys() {
-    let other = FIRST
-        .replace("server2", "server3")
-        .replace("redis: true", "redis: true\n  auto_eject_hosts: true");
+    let other = FIRST.replace("server2", "server3").replace("redis: true", "redis: true\n  auto_eject_hosts: true");
     let files = [file("a.yml", FIRST), file("b.yml", &other), file("c.yml", FIRST)];
     let imported = import(&files, &known());
     let notes = imported.notes.join("\n");
@@ -117,10 +98,7 @@ fn what_differs_between_proxies_is_named() {
     let tagged = FIRST.replace("  redis: true", "  redis: true\n  hash_tag: \"{}\"");
     let other = FIRST.replace("murmur", "md5");
     for (text, part) in [
-        (
-            &tagged,
-            "route keys with a hash tag to different servers (hash-tag: {} and none)",
-        ),
+        (&tagged, "route keys with a hash tag to different servers (hash-tag: {} and none)"),
         (&other, " % of the keys to different servers (hash: md5 and murmur)"),
     ] {
         let files = [file("a.yml", FIRST), file("b.yml", text), file("c.yml", FIRST)];
@@ -162,17 +140,8 @@ mu:
     let imported = import(&[file("a.yml", text)], &known());
     assert_eq!(servers(&imported, "tau"), ["server1 1 tau-server1"]);
     let group = &imported.fleet.groups[&GroupName::new("tau-server1").unwrap()];
-    assert_eq!(
-        group.instances.len(),
-        2,
-        "its replicas for reading are instances of the group"
-    );
+    assert_eq!(group.instances.len(), 2, "its replicas for reading are instances of the group");
     assert!(imported.fleet.pools[&PoolName::new("tau").unwrap()].reads.read_replicas);
     assert_eq!(servers(&imported, "nu"), ["shard-1 1 shard-1"]);
-    assert!(
-        imported
-            .notes
-            .iter()
-            .any(|note| note.contains("group unknown is not in the cluster"))
-    );
+    assert!(imported.notes.iter().any(|note| note.contains("group unknown is not in the cluster")));
 }

@@ -75,10 +75,7 @@ fn a_group_whose_failover_is_off_is_left_alone_after_a_clock_jump() {
     cluster.turn_failover_off_after_clock_jump("orders-1");
     let (plan, _) = cluster.plan(&request(&fleet("allkeys-lru")));
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
-    assert!(
-        text.contains("2 instances are skipped: its failover is disabled"),
-        "{text}"
-    );
+    assert!(text.contains("2 instances are skipped: its failover is disabled"), "{text}");
 }
 
 /// After a power cut, they are not back yet.
@@ -89,10 +86,7 @@ fn instances_that_do_not_reply_get_new_settings_too() {
     let (plan, change) = cluster.plan(&request(&fleet("allkeys-lru")));
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy noeviction -> allkeys-lru\n    396 instances change";
-    assert!(
-        text.contains(line) && text.contains("400 instances do not reply to CONFIG GET"),
-        "{text}"
-    );
+    assert!(text.contains(line) && text.contains("400 instances do not reply to CONFIG GET"), "{text}");
     assert!(change.rollout.is_some());
     cluster.apply(&fleet("allkeys-lru"));
     let (plan, change) = cluster.plan(&request(&fleet("allkeys-lru")));
@@ -120,18 +114,12 @@ fn an_instance_that_differs_is_shown_and_changed_by_the_same_file() {
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     let line = "~ defaults: redis.maxmemory-policy allkeys-lru -> noeviction\n    1 instance changes";
     assert!(text.contains(line), "{text}");
-    let change_of = |change: FleetChange| FleetChange {
-        rollout: None,
-        ..change
-    };
+    let change_of = |change: FleetChange| FleetChange { rollout: None, ..change };
     assert!(change.rollout.is_some());
     assert_eq!(change_of(change), FleetChange::default(), "nothing but the roll-out");
     cluster.apply(&fleet("noeviction"));
     let (plan, change) = cluster.plan(&request(&fleet("noeviction")));
-    assert!(
-        plan.rollout && change.rollout.is_none(),
-        "the one that is under way goes on"
-    );
+    assert!(plan.rollout && change.rollout.is_none(), "the one that is under way goes on");
 }
 
 /// CONFIG GET shows AKE with and without the letter n.
@@ -143,10 +131,7 @@ fn a_part_of_a_value_that_redis_does_not_show_is_sent_once() {
     cluster.apply(group);
     let name = "notify-keyspace-events";
     let info = InstancePlanInfo {
-        settings: Some(ObservedSettings::Values(BTreeMap::from([(
-            name,
-            Some("AKE".to_owned()),
-        )]))),
+        settings: Some(ObservedSettings::Values(BTreeMap::from([(name, Some("AKE".to_owned()))]))),
         ..InstancePlanInfo::default()
     };
     cluster.instances.insert("10.1.0.1:1".parse().unwrap(), info);
@@ -175,10 +160,7 @@ fn settings_that_no_fleet_can_have_are_refused_with_their_line() {
 fn sizes_are_written_as_people_write_them() {
     let fleet = good("[defaults.redis]\nmaxmemory = \"12800mb\"\nslave-lazy-flush = true\n").fleet;
     let text = to_toml(&fleet);
-    assert!(
-        text.contains("maxmemory = \"12800mb\"\nreplica-lazy-flush = \"yes\""),
-        "{text}"
-    );
+    assert!(text.contains("maxmemory = \"12800mb\"\nreplica-lazy-flush = \"yes\""), "{text}");
     assert_eq!(good(&text).fleet, fleet);
 }
 

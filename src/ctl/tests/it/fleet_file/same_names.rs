@@ -15,19 +15,13 @@ const SOUTH: &str = "10.2.0.1:6379";
 /// A file with one pool, whose server `shard1` is at an address.
 fn file(name: &str, pool: &str, address: &str) -> ProxyFile {
     let text = format!("{pool}:\n  redis: true\n  servers:\n   - {address}:1 shard1\n");
-    ProxyFile {
-        name: name.to_owned(),
-        pools: read_pools(text.as_bytes()).unwrap(),
-    }
+    ProxyFile { name: name.to_owned(), pools: read_pools(text.as_bytes()).unwrap() }
 }
 
 /// A server with the lines of INFO that say whom it follows, and its replication id.
 fn seen(address: &str, lines: &str) -> (Address, ServerInfoReply) {
     let run_id = address.replace(['.', ':'], "a");
-    let info = format!(
-        "run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\n{}",
-        lines.replace('\n', "\r\n")
-    );
+    let info = format!("run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\n{}", lines.replace('\n', "\r\n"));
     let facts = parse_info(info.as_bytes()).unwrap();
     (address.parse().unwrap(), ServerInfoReply::Info(Box::new(facts)))
 }
@@ -38,24 +32,15 @@ fn master(address: &str) -> (Address, ServerInfoReply) {
 
 fn replica(address: &str, of: &str) -> (Address, ServerInfoReply) {
     let (host, port) = of.split_once(':').unwrap();
-    seen(
-        address,
-        &format!("role:slave\nmaster_host:{host}\nmaster_port:{port}\n"),
-    )
+    seen(address, &format!("role:slave\nmaster_host:{host}\nmaster_port:{port}\n"))
 }
 
 fn both(known: &ImportContext) -> ProxyImport {
-    import(
-        &[file("north/a.yml", "shop", NORTH), file("south/a.yml", "shop", SOUTH)],
-        known,
-    )
+    import(&[file("north/a.yml", "shop", NORTH), file("south/a.yml", "shop", SOUTH)], known)
 }
 
 fn asked<const N: usize>(servers: [(Address, ServerInfoReply); N]) -> ImportContext {
-    ImportContext {
-        info_replies: BTreeMap::from(servers),
-        ..ImportContext::default()
-    }
+    ImportContext { info_replies: BTreeMap::from(servers), ..ImportContext::default() }
 }
 
 /// The pools with the instances of their only group.
@@ -72,10 +57,7 @@ fn pools(imported: &ProxyImport) -> Vec<String> {
 fn servers_with_data_of_their_own_make_two_pools_and_the_notes_say_why() {
     let of_backup = |address, ids: &str| seen(address, &format!("role:master\n{ids}"));
     let (one, other) = ("a".repeat(40), "b".repeat(40));
-    let closed = (
-        SOUTH.parse().unwrap(),
-        ServerInfoReply::Failed("NOAUTH Authentication required.".to_owned()),
-    );
+    let closed = (SOUTH.parse().unwrap(), ServerInfoReply::Failed("NOAUTH Authentication required.".to_owned()));
     for known in [
         asked([master(NORTH), master(SOUTH)]),
         // The second one was filled from a backup of the first one.
@@ -90,12 +72,7 @@ fn servers_with_data_of_their_own_make_two_pools_and_the_notes_say_why() {
         let notes = imported.notes.join("\n");
         let expected = [format!("shop {NORTH}"), format!("shop_south {SOUTH}")];
         assert_eq!(pools(&imported), expected, "{notes}");
-        for part in [
-            "south/a.yml:1: pool shop is not the same pool as in north/a.yml",
-            "shard1",
-            SOUTH,
-            "shop_south",
-        ] {
+        for part in ["south/a.yml:1: pool shop is not the same pool as in north/a.yml", "shard1", SOUTH, "shop_south"] {
             assert!(notes.contains(part), "{notes}");
         }
     }
@@ -121,15 +98,9 @@ fn cluster(pool: &str, group: &str, instances: &[&str]) -> ImportContext {
     };
     cluster.groups.insert(name.clone(), group);
     let text = format!("{pool}:\n  redis: true\n  servers:\n   - {}:1 shard1\n", instances[0]);
-    let file = ProxyFile {
-        name: "a.yml".to_owned(),
-        pools: read_pools(text.as_bytes()).unwrap(),
-    };
-    let known = ImportContext {
-        primaries: [instances[0].parse().unwrap()].into(),
-        cluster,
-        ..ImportContext::default()
-    };
+    let file = ProxyFile { name: "a.yml".to_owned(), pools: read_pools(text.as_bytes()).unwrap() };
+    let known =
+        ImportContext { primaries: [instances[0].parse().unwrap()].into(), cluster, ..ImportContext::default() };
     let config: PoolConfig = import(&[file], &known).fleet.pools[&PoolName::new(pool).unwrap()].clone();
     let mut known = known;
     known.cluster.pools.insert(PoolName::new(pool).unwrap(), config);
@@ -140,19 +111,10 @@ fn cluster(pool: &str, group: &str, instances: &[&str]) -> ImportContext {
 fn the_cluster_has_one_of_the_pools_already() {
     let mut known = cluster("shop", "shop-shard1", &[NORTH]);
     let south = [file("south/a.yml", "shop", SOUTH)];
-    assert_eq!(
-        pools(&import(&south, &known)),
-        ["shop "],
-        "an old address of a known group"
-    );
+    assert_eq!(pools(&import(&south, &known)), ["shop "], "an old address of a known group");
     known.info_replies = BTreeMap::from([master(SOUTH)]);
     let imported = import(&south, &known);
-    assert_eq!(
-        pools(&imported),
-        [format!("shop_south {SOUTH}")],
-        "{:?}",
-        imported.notes
-    );
+    assert_eq!(pools(&imported), [format!("shop_south {SOUTH}")], "{:?}", imported.notes);
     // Once the second one is there too, under any name, the same files change nothing.
     let second = cluster("outlet", "outlet-shard1", &[SOUTH]).cluster;
     known.cluster.groups.extend(second.groups);
@@ -178,9 +140,5 @@ fn a_pool_of_replicas_is_for_reads_unless_another_file_has_their_primaries() {
     }
     let imported = both(&by_info);
     assert_eq!(pools(&imported), [format!("shop {NORTH} {SOUTH}")]);
-    assert!(
-        imported.notes[0].contains("its agent needs for-reads = [\"shop\"] in [pools]"),
-        "{:?}",
-        imported.notes
-    );
+    assert!(imported.notes[0].contains("its agent needs for-reads = [\"shop\"] in [pools]"), "{:?}", imported.notes);
 }

@@ -29,10 +29,7 @@ fn with(mode: &str) -> String {
 
 /// A request of an operator who wants both to act.
 fn insisting(text: &str) -> FleetRequest {
-    FleetRequest {
-        beside_sentinels: true,
-        ..request(text)
-    }
+    FleetRequest { beside_sentinels: true, ..request(text) }
 }
 
 fn shown(cluster: &Cluster, request: &FleetRequest) -> String {
@@ -45,10 +42,7 @@ fn shown(cluster: &Cluster, request: &FleetRequest) -> String {
 fn a_new_group_that_a_sentinel_watches_begins_in_mode_observe() {
     let mut cluster = watched();
     let text = shown(&cluster, &request(FLEET));
-    assert!(
-        text.contains("    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401   observe mode\n"),
-        "{text}"
-    );
+    assert!(text.contains("    sigma-server001   10.1.0.1:6401 (primary)   10.2.0.1:6401   observe mode\n"), "{text}");
     assert!(text.contains("    sigma-server001   Sentinel at 10.9.0.1\n"), "{text}");
     assert!(text.contains("cfgserver import --mode manage --apply"), "{text}");
     cluster.apply(FLEET);
@@ -62,10 +56,7 @@ fn an_unchanged_file_does_not_end_mode_observe_and_one_with_a_mode_does() {
     cluster.apply(FLEET);
     cluster.sentinels.clear();
     let (plan, change) = cluster.plan(&request(FLEET));
-    assert_eq!(
-        (plan.changes.len(), plan.kept.len(), change),
-        (0, 0, FleetChange::default())
-    );
+    assert_eq!((plan.changes.len(), plan.kept.len(), change), (0, 0, FleetChange::default()));
     let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
     assert!(
         text.contains(
@@ -98,30 +89,17 @@ fn a_mode_in_the_file_counts_and_the_sentinel_is_named() {
         let mut cluster = watched();
         let (_, refusal) = cluster.refusal(&request(text));
         assert!(refusal.contains(manages), "{refusal}");
-        assert!(
-            refusal.contains("cfgserver apply fleet.toml --beside-sentinels"),
-            "{refusal}"
-        );
+        assert!(refusal.contains("cfgserver apply fleet.toml --beside-sentinels"), "{refusal}");
         let plan = cluster.apply_request(&insisting(text));
         assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
-        assert!(
-            plan.mind.iter().any(|line| line.starts_with(manages)),
-            "{:?}",
-            plan.mind
-        );
+        assert!(plan.mind.iter().any(|line| line.starts_with(manages)), "{:?}", plan.mind);
     }
     let mut cluster = watched();
     let plan = cluster.apply(&with("observe"));
-    assert!(
-        plan.mind.is_empty() && plan.observed.is_empty(),
-        "that is what the file wants"
-    );
+    assert!(plan.mind.is_empty() && plan.observed.is_empty(), "that is what the file wants");
     // A line that is taken back is a decision, too.
     let text = shown(&cluster, &insisting(FLEET));
-    assert!(
-        text.contains("mode observe -> manage") && text.contains(manages),
-        "{text}"
-    );
+    assert!(text.contains("mode observe -> manage") && text.contains(manages), "{text}");
 }
 
 #[test]
@@ -151,15 +129,8 @@ fn the_first_file_leaves_an_imported_group_to_its_sentinels() {
     assert_eq!(plan.observed.len(), 1);
     cluster.sentinels.clear();
     cluster.apply(&file);
-    assert_eq!(
-        mode(&cluster, WATCHED),
-        GroupMode::Observe,
-        "nobody has said that they are gone"
-    );
-    let overwrite = FleetRequest {
-        overwrite: true,
-        ..request(&file)
-    };
+    assert_eq!(mode(&cluster, WATCHED), GroupMode::Observe, "nobody has said that they are gone");
+    let overwrite = FleetRequest { overwrite: true, ..request(&file) };
     cluster.apply_request(&overwrite);
     assert_eq!(mode(&cluster, WATCHED), GroupMode::Manage);
 }
@@ -168,10 +139,7 @@ fn the_first_file_leaves_an_imported_group_to_its_sentinels() {
 fn an_exported_file_has_the_mode() {
     let mut cluster = watched();
     cluster.apply(FLEET);
-    let exported = FleetRequest {
-        fleet: current_fleet(&cluster.state),
-        ..FleetRequest::default()
-    };
+    let exported = FleetRequest { fleet: current_fleet(&cluster.state), ..FleetRequest::default() };
     let plan = cluster.apply_request(&exported);
     assert!(plan.changes.is_empty() && plan.observed.is_empty(), "{plan:?}");
     assert_eq!(mode(&cluster, WATCHED), GroupMode::Observe);
@@ -195,13 +163,7 @@ fn sentinels_that_are_stopped_or_started_during_an_apply_are_noticed() {
 #[test]
 fn a_group_whose_instances_hide_their_clients_is_named() {
     let mut cluster = watched();
-    cluster
-        .sentinels
-        .values_mut()
-        .for_each(|seen| *seen = ObservedSentinels::Hidden);
+    cluster.sentinels.values_mut().for_each(|seen| *seen = ObservedSentinels::Hidden);
     let text = shown(&cluster, &request(FLEET));
-    assert!(
-        text.contains("Cannot check whether a Sentinel monitors sigma-server001"),
-        "{text}"
-    );
+    assert!(text.contains("Cannot check whether a Sentinel monitors sigma-server001"), "{text}");
 }

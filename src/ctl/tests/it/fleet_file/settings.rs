@@ -43,27 +43,14 @@ fn a_default_reaches_the_groups_that_have_no_value_of_their_own() {
     let line = "~ defaults: down-after-milliseconds 3000 -> 5000\n    1 group changes; 1 keeps 60000 (set in sigma-server002)\n";
     assert!(text.contains(line), "{text}");
     assert!(text.contains("1 setting to change. 0 groups to change"), "{text}");
-    assert!(
-        text.contains("sigma-server002   down-after-milliseconds 5000 -> 60000"),
-        "{text}"
-    );
+    assert!(text.contains("sigma-server002   down-after-milliseconds 5000 -> 60000"), "{text}");
     cluster.apply(&with_defaults(5_000));
-    assert_eq!(
-        ["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)),
-        [5_000, 60_000]
-    );
+    assert_eq!(["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)), [5_000, 60_000]);
     // Taken back by hand, it is inherited again.
-    set(
-        &mut cluster,
-        "sigma-server002",
-        Setting::Inherit("down-after-milliseconds".into()),
-    );
+    set(&mut cluster, "sigma-server002", Setting::Inherit("down-after-milliseconds".into()));
     assert_eq!(down_after(&cluster, "sigma-server002"), 5_000);
     let (plan, change) = cluster.plan(&request(&with_defaults(5_000)));
-    assert_eq!(
-        (plan.changes.len(), plan.kept.len(), change),
-        (0, 0, FleetChange::default())
-    );
+    assert_eq!((plan.changes.len(), plan.kept.len(), change), (0, 0, FleetChange::default()));
 }
 
 #[test]
@@ -79,11 +66,7 @@ fn a_file_overrides_the_initial_defaults_and_never_deletes_them() {
     }
     for (file, change, ms) in [
         (with_defaults(30_000), "5000 -> 30000", 30_000),
-        (
-            format!("[defaults]\nparallel-syncs = 1\n{FLEET}"),
-            "30000 -> 5000",
-            5_000,
-        ),
+        (format!("[defaults]\nparallel-syncs = 1\n{FLEET}"), "30000 -> 5000", 5_000),
     ] {
         let text = shown(&cluster, &request(&file));
         let line = format!("~ defaults: down-after-milliseconds {change}\n    2 groups change\n");
@@ -121,10 +104,7 @@ fn a_pool_passes_its_settings_on_and_a_group_has_the_last_word() {
     let own = "\n[groups.sigma-server002]\ndown-after-milliseconds = 1000";
     let text = with_defaults(3_000).replace("[pools.sigma]", pool) + own;
     cluster.apply(&text);
-    assert_eq!(
-        ["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)),
-        [2_000, 1_000]
-    );
+    assert_eq!(["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)), [2_000, 1_000]);
     let group = cluster.state.group_named("sigma-server002").unwrap();
     let source = |name: &str| {
         let row = cfgserver_model::settings::find(name.as_bytes()).unwrap();
@@ -135,19 +115,10 @@ fn a_pool_passes_its_settings_on_and_a_group_has_the_last_word() {
     assert_eq!(source("failover-timeout"), SettingSource::BuiltIn.to_string());
     // Without them in the file, the value of the next level counts again.
     let text = shown(&cluster, &request(&with_defaults(3_000)));
-    assert!(
-        text.contains("~ pool sigma: parallel-syncs 2 -> 1\n    2 groups change\n"),
-        "{text}"
-    );
-    assert!(
-        text.contains("~ group sigma-server002: down-after-milliseconds 1000 -> 3000"),
-        "{text}"
-    );
+    assert!(text.contains("~ pool sigma: parallel-syncs 2 -> 1\n    2 groups change\n"), "{text}");
+    assert!(text.contains("~ group sigma-server002: down-after-milliseconds 1000 -> 3000"), "{text}");
     cluster.apply(&with_defaults(3_000));
-    assert_eq!(
-        ["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)),
-        [3_000; 2]
-    );
+    assert_eq!(["sigma-server001", "sigma-server002"].map(|group| down_after(&cluster, group)), [3_000; 2]);
 }
 
 #[test]
@@ -158,10 +129,7 @@ fn a_value_that_changed_in_the_cluster_and_in_the_file_needs_a_decision() {
     set(&mut cluster, "sigma-server001", Setting::DownAfterMs(60_000));
     let mut wanted = request(&with(5_000));
     let (code, text) = cluster.refusal(&wanted);
-    assert!(
-        code == "CONFLICT" && text.contains("it is 60000, but the file has 5000"),
-        "{text}"
-    );
+    assert!(code == "CONFLICT" && text.contains("it is 60000, but the file has 5000"), "{text}");
     wanted.overwrite = true;
     cluster.apply_request(&wanted);
     assert_eq!(down_after(&cluster, "sigma-server001"), 5_000);
@@ -177,26 +145,14 @@ fn one_pool_can_be_first_to_get_a_new_default() {
     let other = "\n[groups.other]\ninstances = [\"10.3.0.1:1\"]";
     cluster.apply(&(with_defaults(3_000) + other));
     let all = request(&(with_defaults(5_000) + other));
-    let first = FleetRequest {
-        only: vec!["sigma".to_owned()],
-        ..all.clone()
-    };
+    let first = FleetRequest { only: vec!["sigma".to_owned()], ..all.clone() };
     cluster.apply_request(&first);
-    assert_eq!(
-        ["sigma-server001", "other"].map(|group| down_after(&cluster, group)),
-        [5_000, 3_000]
-    );
+    assert_eq!(["sigma-server001", "other"].map(|group| down_after(&cluster, group)), [5_000, 3_000]);
     let text = shown(&cluster, &all);
-    assert!(
-        text.contains("down-after-milliseconds 3000 -> 5000\n    1 group changes\n"),
-        "{text}"
-    );
+    assert!(text.contains("down-after-milliseconds 3000 -> 5000\n    1 group changes\n"), "{text}");
     cluster.apply_request(&all);
     assert_eq!(cluster.plan(&all).1, FleetChange::default());
-    assert!(
-        cluster.state.pool("sigma").unwrap().own.is_empty(),
-        "it inherits the value now"
-    );
+    assert!(cluster.state.pool("sigma").unwrap().own.is_empty(), "it inherits the value now");
 }
 
 #[test]
@@ -204,10 +160,7 @@ fn a_new_group_that_is_applied_by_itself_has_the_defaults_of_the_file() {
     let mut cluster = Cluster::new();
     let text = with_defaults(3_000) + "\n[groups.other]\ninstances = [\"10.3.0.1:1\"]";
     let all = request(&text);
-    let only = FleetRequest {
-        only: vec!["other".to_owned()],
-        ..all.clone()
-    };
+    let only = FleetRequest { only: vec!["other".to_owned()], ..all.clone() };
     cluster.apply_request(&only);
     assert_eq!((cluster.state.group_count(), down_after(&cluster, "other")), (1, 3_000));
     cluster.apply_request(&all);
@@ -219,10 +172,7 @@ fn a_new_group_that_is_applied_by_itself_has_the_defaults_of_the_file() {
 fn a_plan_is_refused_when_the_defaults_changed_after_it() {
     let mut cluster = Cluster::new();
     cluster.apply(&with_defaults(3_000));
-    let planned = FleetRequest {
-        revision: Some(cluster.state.revision()),
-        ..request(&with_defaults(5_000))
-    };
+    let planned = FleetRequest { revision: Some(cluster.state.revision()), ..request(&with_defaults(5_000)) };
     cluster.apply(&with_defaults(4_000));
     let (code, text) = cluster.refusal(&planned);
     assert!(code == "CONFLICT" && text.contains("the defaults"), "{text}");
@@ -248,10 +198,7 @@ fn no_client_makes_groups_inherit_a_program() {
     let mut request = request(FLEET);
     request.fleet.defaults = vec![Setting::NotificationScript("/bin/true".to_owned())].into();
     let (_, refusal) = cluster.refusal(&request);
-    assert!(
-        refusal.contains("notification-script cannot be set in the file"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("notification-script cannot be set in the file"), "{refusal}");
 }
 
 #[test]
@@ -259,15 +206,9 @@ fn only_settings_makes_no_groups() {
     let mut cluster = Cluster::new();
     cluster.apply(FLEET);
     let more = with_defaults(4_000) + "\n[groups.new]\ninstances = [\"10.3.0.1:1\"]";
-    let only = FleetRequest {
-        only: vec!["settings".to_owned()],
-        ..request(&more)
-    };
+    let only = FleetRequest { only: vec!["settings".to_owned()], ..request(&more) };
     cluster.apply_request(&only);
-    assert_eq!(
-        (cluster.state.group_count(), down_after(&cluster, "sigma-server001")),
-        (2, 4_000)
-    );
+    assert_eq!((cluster.state.group_count(), down_after(&cluster, "sigma-server001")), (2, 4_000));
 }
 
 #[test]
@@ -287,16 +228,10 @@ fn groups_from_before_keep_their_values_until_a_file_has_them() {
     cluster.apply(&with_defaults(3_000));
     assert_eq!(["old", "new"].map(|group| down_after(&cluster, group)), [7_000, 3_000]);
     let exported = current_fleet(&cluster.state);
-    let (plan, _) = cluster.plan(&FleetRequest {
-        fleet: exported.clone(),
-        ..FleetRequest::default()
-    });
+    let (plan, _) = cluster.plan(&FleetRequest { fleet: exported.clone(), ..FleetRequest::default() });
     assert_eq!(plan.changes, [], "{}", to_toml(&exported));
     let again: Fleet = good(&to_toml(&exported)).fleet;
-    assert_eq!(
-        again.groups[&name("old")].own.settings,
-        [Setting::Quorum(2), Setting::DownAfterMs(7_000)]
-    );
+    assert_eq!(again.groups[&name("old")].own.settings, [Setting::Quorum(2), Setting::DownAfterMs(7_000)]);
 }
 
 #[test]
@@ -379,13 +314,7 @@ fn an_exported_file_that_takes_passwords_back_says_so() {
     with_password.fleet.defaults = vec![Setting::AuthPass("hush".to_owned().into())].into();
     cluster.apply_request(&with_password);
     let fleet = current_fleet(&cluster.state);
-    let text = shown(
-        &cluster,
-        &FleetRequest {
-            fleet,
-            ..FleetRequest::default()
-        },
-    );
+    let text = shown(&cluster, &FleetRequest { fleet, ..FleetRequest::default() });
     assert!(text.contains("2 groups have no auth-pass after this change"), "{text}");
 }
 
@@ -395,10 +324,7 @@ fn two_pools_of_a_group_have_to_agree() {
     let text = FLEET.replace("[pools.sigma]", "[pools.sigma]\nparallel-syncs = 2")
         + "\n[pools.tau]\nservers = [ { name = \"x\", group = \"sigma-server001\" } ]";
     let (_, refusal) = cluster.refusal(&request(&text));
-    assert!(
-        refusal.contains("disagree on parallel-syncs: set it in [groups.sigma-server001]"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("disagree on parallel-syncs: set it in [groups.sigma-server001]"), "{refusal}");
 }
 
 #[test]
@@ -438,10 +364,7 @@ fn a_quorum_that_is_taken_out_of_the_file_is_that_of_a_majority_again() {
     ] {
         cluster.apply(&text);
         assert_eq!(quorums(&cluster), expected);
-        let again = FleetRequest {
-            revision: Some(cluster.state.revision()),
-            ..request(FLEET)
-        };
+        let again = FleetRequest { revision: Some(cluster.state.revision()), ..request(FLEET) };
         let shown = shown(&cluster, &again);
         assert!(shown.contains(change), "{shown}");
         cluster.apply_request(&again);
@@ -460,8 +383,5 @@ fn a_plan_without_changes_names_groups_that_cannot_fail_over() {
     let (plan, _) = cluster.plan(&request(&text));
     assert_eq!(plan.changes, []);
     let shown = show_plan(&plan, "fleet.toml", PlanDetail::Short);
-    assert!(
-        shown.contains("2 groups require more votes (quorum) than the cluster's 3 nodes can cast"),
-        "{shown}"
-    );
+    assert!(shown.contains("2 groups require more votes (quorum) than the cluster's 3 nodes can cast"), "{shown}");
 }

@@ -56,10 +56,7 @@ fn new_servers_take_the_keys_of_one_server_each_along() {
     }
     let (again, _) = cluster.plan(&request(&text));
     assert_eq!(again.changes, [], "it is on its way");
-    assert!(
-        again.unfinished.iter().any(|one| one.group.as_str() == "p-b-s2"),
-        "{again:?}"
-    );
+    assert!(again.unfinished.iter().any(|one| one.group.as_str() == "p-b-s2"), "{again:?}");
 }
 
 /// The pool is doubled again while its groups still copy. One half of the new names was left to the old groups.
@@ -106,10 +103,7 @@ fn a_group_on_its_way_keeps_its_instances_until_it_is_there() {
     assert_eq!(cluster.plan(&with(same)).0.refused, []);
     let (code, text) = cluster.refusal(&with(other));
     assert_eq!(code, "CANNOTSPLIT");
-    assert!(
-        text.contains("is currently being split from p-s1, on 10.1.0.3:1 and 10.2.0.3:1"),
-        "{text}"
-    );
+    assert!(text.contains("is currently being split from p-s1, on 10.1.0.3:1 and 10.2.0.3:1"), "{text}");
 }
 
 #[test]
@@ -162,10 +156,7 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
         server.name.as_str() == "s1"
     });
     let keys = own.iter().chain(&foreign[..3]).map(|key| Bytes::from(key.to_string()));
-    let sample = GroupSample {
-        keys: keys.collect(),
-        min_replicas: 1,
-    };
+    let sample = GroupSample { keys: keys.collect(), min_replicas: 1 };
     cluster.samples.insert(GroupName::new("p-s1").unwrap(), Ok(sample));
     let wanted = request(&fleet("modula", &[S1, S2, NEW1, NEW2]));
     let (code, text) = cluster.refusal(&wanted);
@@ -182,29 +173,14 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
     }
     cluster.ejecting_proxies.clear();
     cluster.release = ServerRelease::redis("7.0.15");
-    cluster
-        .samples
-        .values_mut()
-        .flatten()
-        .for_each(|sample| sample.min_replicas = 0);
-    let accepted = FleetRequest {
-        keep_foreign_keys: true,
-        ignore_proxy: vec!["10.9.0.1".to_owned()],
-        ..wanted
-    };
+    cluster.samples.values_mut().flatten().for_each(|sample| sample.min_replicas = 0);
+    let accepted = FleetRequest { keep_foreign_keys: true, ignore_proxy: vec!["10.9.0.1".to_owned()], ..wanted };
     let (plan, _) = cluster.plan(&accepted);
     assert_eq!(plan.refused, []);
-    assert!(
-        plan.mind
-            .iter()
-            .any(|line| line.starts_with("Keys are lost if proxy 10.9.0.1 does use pool p"))
-    );
+    assert!(plan.mind.iter().any(|line| line.starts_with("Keys are lost if proxy 10.9.0.1 does use pool p")));
     cluster.old_proxies.insert("10.9.0.3".to_owned(), Fork::Netease);
     let (_, text) = cluster.refusal(&accepted);
-    assert!(
-        text.contains("larger instances") && !text.contains("install an agent"),
-        "{text}"
-    );
+    assert!(text.contains("larger instances") && !text.contains("install an agent"), "{text}");
     cluster.old_proxies.clear();
     assert_eq!(cluster.plan(&accepted).0.refused, []);
     cluster.forks.insert("10.9.0.4:22121".to_owned(), Fork::Bdrp);
@@ -220,10 +196,7 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
     for sample in cluster.samples.values_mut().flatten() {
         sample.keys = Vec::from_iter((0..20).map(|group| format!("cfgserver:from:{group}").into()));
     }
-    let strict = FleetRequest {
-        keep_foreign_keys: false,
-        ..accepted
-    };
+    let strict = FleetRequest { keep_foreign_keys: false, ..accepted };
     assert_eq!(cluster.plan(&strict).0.refused, []);
 }
 
@@ -253,11 +226,7 @@ fn instances_that_copy_the_group_already_need_not_join_it() {
     let group = cluster.state.group_named("p-s1").unwrap().clone();
     let copy = |address: &str| {
         let address: Address = address.parse().unwrap();
-        let member = Member {
-            run_id: Some(RunId::new(address.to_string())),
-            synced: true,
-            ..Member::default()
-        };
+        let member = Member { run_id: Some(RunId::new(address.to_string())), synced: true, ..Member::default() };
         (address, member)
     };
     cluster.done(Command::Learn {
@@ -266,10 +235,7 @@ fn instances_that_copy_the_group_already_need_not_join_it() {
         members: ["10.1.0.3:1", "10.2.0.3:1"].map(copy).into(),
     });
     let file = request(&fleet("modula", &[S1, NEW1]));
-    let allowed = FleetRequest {
-        allow_key_moves: vec![PoolName::new("p").unwrap()],
-        ..file.clone()
-    };
+    let allowed = FleetRequest { allow_key_moves: vec![PoolName::new("p").unwrap()], ..file.clone() };
     for file in [&file, &allowed] {
         let (plan, change) = cluster.plan(file);
         assert_eq!(plan.refused, []);
@@ -283,14 +249,7 @@ fn instances_that_copy_the_group_already_need_not_join_it() {
         on: cluster.state.group_named("p-s1").unwrap().version,
         members: [copy("10.2.0.1:1")].into(),
     });
-    assert!(
-        cluster
-            .plan(&request(&fleet("modula", &[s1, own])))
-            .0
-            .refused
-            .is_empty(),
-        "two stay"
-    );
+    assert!(cluster.plan(&request(&fleet("modula", &[s1, own]))).0.refused.is_empty(), "two stay");
 }
 
 #[test]
@@ -298,26 +257,14 @@ fn a_pair_with_confirming_replicas_is_split_unless_the_new_half_conflicts_with_t
     let file = |servers, rest| format!("{}confirming-replicas = 1\n{rest}", fleet("modula", servers));
     let mut cluster = Cluster::new();
     cluster.apply(&file(&[S1], ""));
-    let sample = GroupSample {
-        keys: Vec::new(),
-        min_replicas: 1,
-    };
+    let sample = GroupSample { keys: Vec::new(), min_replicas: 1 };
     cluster.samples.insert(GroupName::new("p-s1").unwrap(), Ok(sample));
     for (own, why) in [
-        (
-            "[groups.p-b-s1]\nmode = \"observe\"\nconfirming-replicas = 0\n",
-            "needs mode manage",
-        ),
-        (
-            "[groups.p-b-s1.redis]\nmin-replicas-to-write = 1\n",
-            "manages min-replicas-to-write",
-        ),
+        ("[groups.p-b-s1]\nmode = \"observe\"\nconfirming-replicas = 0\n", "needs mode manage"),
+        ("[groups.p-b-s1.redis]\nmin-replicas-to-write = 1\n", "manages min-replicas-to-write"),
     ] {
         let (_, text) = cluster.refusal(&request(&file(&[S1, NEW1], own)));
-        assert!(
-            text.contains(&format!("group p-b-s1: confirming-replicas {why}")),
-            "{text}"
-        );
+        assert!(text.contains(&format!("group p-b-s1: confirming-replicas {why}")), "{text}");
     }
     assert_eq!(parted(&cluster.apply(&file(&[S1, NEW1], "")).changes).len(), 1);
 }

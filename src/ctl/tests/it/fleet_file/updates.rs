@@ -63,18 +63,9 @@ const CHANGES: &[(&str, &str)] = &[
     ("\"yes\"", "\"no\""),
     ("10.1.0.7:6402", "10.1.0.9:6402"),
     ("weight = 2", "weight = 3"),
-    (
-        "# The old one.\n[groups.orders-2]\ninstances = [\"10.1.0.8:6402\"]\n\n",
-        "",
-    ),
-    (
-        "\"10.2.0.8:6403\"]\n",
-        "\"10.2.0.8:6403\", \"10.3.0.8:6403\"]\nparallel-syncs = 4\n",
-    ),
-    (
-        "# The end.\n",
-        "# The end.\n\n[groups.orders-4]\ninstances = [\"10.1.0.8:6404\"]\n",
-    ),
+    ("# The old one.\n[groups.orders-2]\ninstances = [\"10.1.0.8:6402\"]\n\n", ""),
+    ("\"10.2.0.8:6403\"]\n", "\"10.2.0.8:6403\", \"10.3.0.8:6403\"]\nparallel-syncs = 4\n"),
+    ("# The end.\n", "# The end.\n\n[groups.orders-4]\ninstances = [\"10.1.0.8:6404\"]\n"),
 ];
 
 fn replaced(text: &str, changes: &[(&str, &str)]) -> String {
@@ -146,21 +137,12 @@ fn a_file_stays_in_the_form_in_which_it_was_saved() {
         |text| text.trim_end().as_bytes().to_vec(),
         // Latin-1.
         |text| text.chars().map(|letter| u8::try_from(letter).unwrap()).collect(),
-        |text| {
-            format!("\u{feff}{text}")
-                .encode_utf16()
-                .flat_map(u16::to_le_bytes)
-                .collect()
-        },
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
     ];
     let expected = replaced(FILE, CHANGES);
     for (number, form) in forms.into_iter().enumerate() {
         let result = updated(form(FILE), PRESENT);
-        assert!(
-            result == form(&expected),
-            "{number}: {}",
-            String::from_utf8_lossy(&result)
-        );
+        assert!(result == form(&expected), "{number}: {}", String::from_utf8_lossy(&result));
         assert!(updated(form(FILE), FILE) == form(FILE), "{number}");
     }
 }
@@ -183,10 +165,7 @@ fn servers_come_go_and_change_places_with_their_comments() {
     );
     let turned = "[pools.a]\nservers = [\n  # two\n  { name = \"s2\", group = \"g\" }, # second\n  # one\n  \
                   { name = \"s1\", group = \"g\" } # first\n";
-    let result = updated(
-        file,
-        &with("{ name = \"s2\", group = \"g\" }, { name = \"s1\", group = \"g\" }"),
-    );
+    let result = updated(file, &with("{ name = \"s2\", group = \"g\" }, { name = \"s1\", group = \"g\" }"));
     assert_eq!(String::from_utf8(result).unwrap(), format!("{turned}{rest}"));
 }
 
@@ -197,10 +176,7 @@ fn every_way_to_write_a_part_can_be_changed() {
          group = \"g\"\n\n[groups]\ng = { instances = [\"10.0.0.3:1\"], quorum = 2 }\n",
         "[pools.a]\nservers = [{ name = \"s1\", instances = [\"10.0.0.1:1\", \"10.0.0.4:1\"], weight = 2 }, \
          { name = \"s2\", group = \"g\" }]\n[groups.g]\ninstances = [\"10.0.0.3:1\"]\nquorum = 2\nparallel-syncs = 3\n",
-        &[
-            ("10.0.0.2:1\"\n", "10.0.0.4:1\"\nweight = 2\n"),
-            ("quorum = 2 }", "quorum = 2, parallel-syncs = 3 }"),
-        ],
+        &[("10.0.0.2:1\"\n", "10.0.0.4:1\"\nweight = 2\n"), ("quorum = 2 }", "quorum = 2, parallel-syncs = 3 }")],
     );
     check(
         "groups.g.instances = [\"10.0.0.3:1\"]\ngroups.g.quorum = 2\n[defaults.redis]\ntimeout = 100\n",
@@ -213,10 +189,7 @@ fn every_way_to_write_a_part_can_be_changed() {
 fn each_value_changes_in_the_file_that_has_it() {
     let files = [
         source("fleet.toml", "[defaults]\ndown-after-milliseconds = 3000\n"),
-        source(
-            "sigma.toml",
-            "[pools.sigma]\nservers = [{ name = \"s1\", instances = [\"10.0.0.1:1\"] }]\n",
-        ),
+        source("sigma.toml", "[pools.sigma]\nservers = [{ name = \"s1\", instances = [\"10.0.0.1:1\"] }]\n"),
         source("orders.toml", "[groups.orders]\ninstances = [\"10.0.0.2:1\"]\n"),
     ];
     let present = "[defaults]\ndown-after-milliseconds = 3000\n[pools.sigma]\n\

@@ -75,10 +75,7 @@ fn run_id(address: Address) -> RunId {
 }
 
 fn lineage(group: GroupId) -> Lineage {
-    Lineage {
-        replid: format!("{:040x}", group.0).into(),
-        replid2: None,
-    }
+    Lineage { replid: format!("{:040x}", group.0).into(), replid2: None }
 }
 
 impl ConstructedFleet {
@@ -95,11 +92,7 @@ impl ConstructedFleet {
                 ..Member::default()
             };
             let members = group.members.keys().map(|address| (*address, member(address)));
-            fleet.done(Command::Learn {
-                group: group.id,
-                on: group.version,
-                members: members.collect(),
-            });
+            fleet.done(Command::Learn { group: group.id, on: group.version, members: members.collect() });
         }
         fleet
     }
@@ -128,19 +121,11 @@ impl ConstructedFleet {
             now: Instant(90_000_000),
             wall: Timestamp(1_773_454_233_000),
         };
-        let node = |id: NodeId| Node {
-            address: format!("10.{}.0.{}:26379", 1 + id / 3, 10 + id),
-            ..Node::default()
-        };
+        let node = |id: NodeId| Node { address: format!("10.{}.0.{}:26379", 1 + id / 3, 10 + id), ..Node::default() };
         let nodes = (1..=5).map(|id| (id, node(id))).collect();
         fleet.done(Command::Nodes { nodes });
         let cluster = ClusterId("7f3a91c2".repeat(4).into());
-        fleet.done(Command::Found {
-            protected: false,
-            defaults: Default::default(),
-            cluster,
-            level: 0,
-        });
+        fleet.done(Command::Found { protected: false, defaults: Default::default(), cluster, level: 0 });
         let change = Box::new(fleet_of(pools));
         fleet.done(Command::ApplyFleet { change });
         let groups: Vec<GroupId> = fleet.state.groups().map(|group| group.id).collect();
@@ -214,11 +199,7 @@ impl ConstructedFleet {
             (sighting.ok_reply_at, sighting.link) = (died_at, LinkState::Disconnected);
             let since = died_at.plus(DOWN_AFTER_MS);
             sighting.verdict = Verdict::Down { since };
-            let info = self
-                .seen(group.name.as_str(), Role::Primary)
-                .last_info
-                .as_mut()
-                .unwrap();
+            let info = self.seen(group.name.as_str(), Role::Primary).last_info.as_mut().unwrap();
             Arc::make_mut(info).unresponsive_replicas = [lost].into();
         }
     }
@@ -244,19 +225,12 @@ impl ConstructedFleet {
     /// Adds groups of one instance: the fleet file wants one so, the other was only monitored.
     pub(super) fn add_single_instances(&mut self, wanted: &str, monitored: &str) {
         let [first, second] = [1, 2].map(|port| Address::new(Ipv4Addr::new(10, 1, 9, 9).into(), port).unwrap());
-        let group = NewGroup {
-            primary: first,
-            instances: vec![(first, None)],
-            quorum: 3,
-            own: Default::default(),
-        };
+        let group = NewGroup { primary: first, instances: vec![(first, None)], quorum: 3, own: Default::default() };
         let change = FleetChange {
             groups: BTreeMap::from([(GroupName::new(wanted).unwrap(), group)]),
             ..FleetChange::default()
         };
-        self.done(Command::ApplyFleet {
-            change: Box::new(change),
-        });
+        self.done(Command::ApplyFleet { change: Box::new(change) });
         self.done(Command::Monitor {
             name: GroupName::new(monitored).unwrap(),
             primary: second,
@@ -290,19 +264,10 @@ impl ConstructedFleet {
         let id = group.id;
         self.open(group, successor, ago_ms);
         let opened = self.state.group(id).unwrap().clone();
-        let proof = SwitchProof {
-            run_id: run_id(successor),
-            lineage: Some(lineage(id)),
-            fork: None,
-        };
+        let proof = SwitchProof { run_id: run_id(successor), lineage: Some(lineage(id)), fork: None };
         self.done_before(
             ago_ms,
-            Command::CompletePromotion {
-                group: id,
-                on: opened.version,
-                epoch: opened.epoch,
-                proof,
-            },
+            Command::CompletePromotion { group: id, on: opened.version, epoch: opened.epoch, proof },
         );
         self.done_before(
             ago_ms,
@@ -322,12 +287,7 @@ impl ConstructedFleet {
             confirmed: None,
             instance: group.replicas().next().map_or(group.primary, |(address, _)| *address),
             at: Timestamp(self.wall.0 - ago_ms),
-            loss: WriteLoss::Counted(LossCount {
-                writes: 7,
-                keys: 5,
-                bytes: 924,
-                at_least: false,
-            }),
+            loss: WriteLoss::Counted(LossCount { writes: 7, keys: 5, bytes: 924, at_least: false }),
             saved: None,
             kept: None,
             switch: None,
@@ -362,20 +322,12 @@ impl ConstructedFleet {
         let Group { version: on, epoch, .. } = *self.group(name);
         self.done_before(
             ago_ms,
-            Command::AbortFailover {
-                group: group.id,
-                on,
-                epoch,
-                fault: FailoverAbortReason::PrimaryBack,
-            },
+            Command::AbortFailover { group: group.id, on, epoch, fault: FailoverAbortReason::PrimaryBack },
         );
     }
 
     pub(super) fn set(&mut self, group: &str, setting: Setting) {
-        self.done(Command::Set {
-            name: GroupName::new(group).unwrap(),
-            settings: vec![setting],
-        });
+        self.done(Command::Set { name: GroupName::new(group).unwrap(), settings: vec![setting] });
     }
 
     /// The primary of a group has not replied for so long, and counts as up.
@@ -434,17 +386,9 @@ impl ConstructedFleet {
     pub(super) fn in_regions(&mut self) {
         let file = self.state.header().fleet.as_deref().unwrap();
         let region = |name: &str, zone: &str| (name.to_owned(), vec![zone.to_owned()]);
-        let file = AppliedFile {
-            regions: BTreeMap::from([region("bj", "a"), region("nj", "b")]),
-            ..file.clone()
-        };
+        let file = AppliedFile { regions: BTreeMap::from([region("bj", "a"), region("nj", "b")]), ..file.clone() };
         self.done(Command::Raise { level: LEVEL });
-        self.done(Command::ApplyFleet {
-            change: Box::new(FleetChange {
-                file: Some(file),
-                ..FleetChange::default()
-            }),
-        });
+        self.done(Command::ApplyFleet { change: Box::new(FleetChange { file: Some(file), ..FleetChange::default() }) });
     }
 
     pub(super) fn status(&self) -> FleetStatus {
@@ -530,11 +474,7 @@ fn info(group: &Group, address: Address) -> String {
     if address == group.primary {
         text.push_str("role:master\r\n");
         for (index, (Address { ip, port }, _)) in group.replicas().enumerate() {
-            writeln!(
-                text,
-                "slave{index}:ip={ip},port={port},state=online,offset=4000,lag=0\r"
-            )
-            .unwrap();
+            writeln!(text, "slave{index}:ip={ip},port={port},state=online,offset=4000,lag=0\r").unwrap();
         }
     } else {
         let Address { ip, port } = group.primary;
@@ -546,10 +486,7 @@ fn info(group: &Group, address: Address) -> String {
         .unwrap();
     }
     let replid = lineage(group.id).replid;
-    write!(
-        text,
-        "master_replid:{replid}\r\nmaster_repl_offset:5000\r\n# Keyspace\r\ndb0:keys=7,expires=0\r\n"
-    )
-    .unwrap();
+    write!(text, "master_replid:{replid}\r\nmaster_repl_offset:5000\r\n# Keyspace\r\ndb0:keys=7,expires=0\r\n")
+        .unwrap();
     text
 }

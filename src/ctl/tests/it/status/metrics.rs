@@ -41,14 +41,8 @@ fn read(text: &str) -> (BTreeMap<&str, &str>, BTreeSet<&str>) {
             let name = series.split('{').next().unwrap();
             let suffix = name.strip_prefix(current.0).unwrap_or_else(|| panic!("{line}"));
             let is_part = current.1 == "histogram" && ["_bucket", "_sum", "_count"].contains(&suffix);
-            assert!(
-                suffix.is_empty() != (current.1 == "histogram") && (suffix.is_empty() || is_part),
-                "{line}"
-            );
-            assert!(
-                value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.'),
-                "{line}"
-            );
+            assert!(suffix.is_empty() != (current.1 == "histogram") && (suffix.is_empty() || is_part), "{line}");
+            assert!(value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.'), "{line}");
             assert_eq!(values.insert(series, value), None, "{line}");
         }
     }
@@ -81,17 +75,11 @@ fn metrics_show_the_groups_that_lost_a_primary_or_a_copy_and_count_each_switch_o
         assert_eq!(values[r#"cfgserver_groups{health="no-primary"}"#], "1");
         assert_eq!((values[switched], values[promoted]), ("10", "10"), "{text}");
         assert_eq!(values[r#"cfgserver_problems{kind="host-down"}"#], "1");
-        assert_eq!(
-            values[r#"cfgserver_problem_example{kind="no-primary",name="orders-server040"}"#],
-            "1"
-        );
+        assert_eq!(values[r#"cfgserver_problem_example{kind="no-primary",name="orders-server040"}"#], "1");
         assert_eq!(values[r#"cfgserver_instances{state="down"}"#], "21");
         assert_eq!(values[r#"cfgserver_group_primary_up{group="orders-server040"}"#], "0");
         assert_eq!(values[r#"cfgserver_group_primary_up{group="orders-server001"}"#], "1");
-        assert_eq!(
-            values[r#"cfgserver_group_replica_ready{group="orders-server001"}"#],
-            "0"
-        );
+        assert_eq!(values[r#"cfgserver_group_replica_ready{group="orders-server001"}"#], "0");
     }
 }
 
@@ -102,14 +90,8 @@ fn a_loss_that_was_unknown_at_first_is_counted_once_it_is_known() {
     fleet.lose_hosts(|ip| ip.to_string() == "10.1.0.1", 60_000);
     let mut counts = SwitchCounts::default();
     let (why, bytes_max) = ("the new primary had missed the last 20 s".into(), None);
-    let counted = LossCount {
-        writes: 7,
-        ..LossCount::default()
-    };
-    for (loss, writes) in [
-        (WriteLoss::Unknown { why, bytes_max }, "0"),
-        (WriteLoss::Counted(counted), "7"),
-    ] {
+    let counted = LossCount { writes: 7, ..LossCount::default() };
+    for (loss, writes) in [(WriteLoss::Unknown { why, bytes_max }, "0"), (WriteLoss::Counted(counted), "7")] {
         fleet.report_loss("orders-server001", loss);
         for _ in 0..2 {
             let text = fleet.metrics(&mut counts);
@@ -143,11 +125,8 @@ fn in_a_very_large_fleet_the_replicas_with_the_highest_lag_have_series() {
 
 #[test]
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
-    let mut fleet = ConstructedFleet::new(&[
-        ("orders".to_owned(), 2),
-        ("twin".to_owned(), 2),
-        ("ledger".to_owned(), 2),
-    ]);
+    let mut fleet =
+        ConstructedFleet::new(&[("orders".to_owned(), 2), ("twin".to_owned(), 2), ("ledger".to_owned(), 2)]);
     fleet.in_regions();
     fleet.set("ledger-server001", Setting::ConfirmingReplicas(1));
     fleet.node.leader = Some(fleet.node.id);
@@ -174,16 +153,9 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     let (_, names) = read(&text);
     let manual = project("docs/reference/metrics.md");
     for name in &names {
-        assert!(
-            manual.contains(&format!("`{name}`")),
-            "docs/reference/metrics.md lacks {name}"
-        );
+        assert!(manual.contains(&format!("`{name}`")), "docs/reference/metrics.md lacks {name}");
     }
-    for path in [
-        "docs/reference/metrics.md",
-        "scripts/monitoring/alerts.yml",
-        "scripts/monitoring/board.json",
-    ] {
+    for path in ["docs/reference/metrics.md", "scripts/monitoring/alerts.yml", "scripts/monitoring/board.json"] {
         let text = project(path);
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let used: BTreeSet<&str> = words.filter(|word| word.starts_with("cfgserver_")).collect();

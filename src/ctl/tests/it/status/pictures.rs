@@ -47,20 +47,13 @@ fn the_tables_are_as_in_the_golden_file() {
     add("one-copy", show(&status, &StatusView::OneCopy, PlanDetail::Full));
     add("replicas", show(&status, &StatusView::Replicas, PlanDetail::Short));
     let explained = ["state: no failure seen".to_owned()];
-    add(
-        "a group",
-        show_group(&fleet.group_status("sigma-server041"), &explained, PlanDetail::Full),
-    );
+    add("a group", show_group(&fleet.group_status("sigma-server041"), &explained, PlanDetail::Full));
     cfgserver_test_support::golden::file("status.txt", text.as_bytes());
 }
 
 #[test]
 fn every_view_fits_a_terminal_of_80_columns_and_loses_no_word() {
-    let screen = Screen {
-        width: 80,
-        height: 24,
-        has_colour: false,
-    };
+    let screen = Screen { width: 80, height: 24, has_colour: false };
     let mut fleet = bad_night();
     fleet.lose_primary("orders-server001", 15_000);
     let (status, group) = (fleet.status(), fleet.group_status("orders-server001"));
@@ -68,18 +61,10 @@ fn every_view_fits_a_terminal_of_80_columns_and_loses_no_word() {
         let fitted = screen.render(format);
         assert!(fitted.lines().all(|line| line.chars().count() <= 80), "{fitted}");
         let words = Vec::from_iter(fitted.split_whitespace());
-        assert!(
-            format().split_whitespace().all(|word| words.contains(&word)),
-            "{fitted}"
-        );
+        assert!(format().split_whitespace().all(|word| words.contains(&word)), "{fitted}");
     };
-    for view in [
-        StatusView::Overview,
-        StatusView::Hosts,
-        StatusView::OneCopy,
-        StatusView::Replicas,
-        StatusView::Nodes,
-    ] {
+    for view in [StatusView::Overview, StatusView::Hosts, StatusView::OneCopy, StatusView::Replicas, StatusView::Nodes]
+    {
         check(&|| show(&status, &view, PlanDetail::Short));
     }
     check(&|| show_group(&group, &[], PlanDetail::Full));
@@ -102,24 +87,12 @@ fn old_data_is_offered_only_to_a_group_without_a_primary() {
 fn a_host_that_died_is_one_problem_and_its_groups_are_another() {
     let status = bad_night().status();
     assert_eq!(status.health, Health::Degraded);
-    let kinds: Vec<(&str, u64)> = status
-        .problems
-        .iter()
-        .map(|problem| (problem.kind.as_str(), problem.count))
-        .collect();
+    let kinds: Vec<(&str, u64)> =
+        status.problems.iter().map(|problem| (problem.kind.as_str(), problem.count)).collect();
     assert_eq!(kinds, [("host-down", 1), ("one-copy", 20)]);
-    assert!(
-        status.problems[0]
-            .text
-            .contains("its 10 primaries failed over in 3.1 s"),
-        "{:?}",
-        status.problems[0]
-    );
+    assert!(status.problems[0].text.contains("its 10 primaries failed over in 3.1 s"), "{:?}", status.problems[0]);
     assert_eq!(status.notes.len(), 1, "{:?}", status.notes);
-    assert_eq!(
-        (status.groups.ok, status.groups.one_copy, status.groups.total()),
-        (180, 20, 200)
-    );
+    assert_eq!((status.groups.ok, status.groups.one_copy, status.groups.total()), (180, 20, 200));
 }
 
 #[test]
@@ -130,14 +103,8 @@ fn a_group_without_primary_is_the_worst_problem_and_says_why() {
     let status = fleet.status();
     let worst = &status.problems[0];
     assert_eq!(worst.what, "group orders-server001");
-    assert_eq!(
-        worst.text,
-        "has had no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off"
-    );
-    assert_eq!(
-        status.problems[2].text,
-        "down for 12 s: primary of orders-server001. Start it"
-    );
+    assert_eq!(worst.text, "has had no primary for 12 s: primary 10.1.0.1:6401 is down; automatic failover is off");
+    assert_eq!(status.problems[2].text, "down for 12 s: primary of orders-server001. Start it");
     assert_eq!(status.attention[0].name, "orders-server001");
 }
 
@@ -147,10 +114,7 @@ fn a_group_whose_instances_are_all_down_names_each_with_its_role() {
     fleet.lose_hosts(|ip| ip.to_string() == "10.1.0.1", 60_000);
     fleet.lose_primary("orders-server001", 15_000);
     let text = &fleet.status().problems[0].text;
-    assert!(
-        text.starts_with("has had no primary for 12 s: primary 10.2.0.1:6401 is down; "),
-        "{text}"
-    );
+    assert!(text.starts_with("has had no primary for 12 s: primary 10.2.0.1:6401 is down; "), "{text}");
     let reason = fleet.group_status("orders-server002").condition.reason;
     assert_eq!(reason, "replica 10.1.0.1:6402 down");
 }
@@ -175,15 +139,9 @@ fn the_lag_of_a_replica_is_the_same_in_all_views_and_the_worst_comes_first() {
     let region = &status.regions[1];
     assert_eq!((region.behind_bytes, region.behind_ms), (12 << 20, 30_000));
     let instance = &fleet.group_status("orders-server005").instances[1];
-    assert_eq!(
-        (instance.behind_bytes, instance.behind_ms),
-        (Some(12 << 20), Some(30_000))
-    );
+    assert_eq!((instance.behind_bytes, instance.behind_ms), (Some(12 << 20), Some(30_000)));
     let overview = show(&status, &StatusView::Overview, PlanDetail::Short);
-    assert!(
-        overview.contains("30 s (10.2.0.1:6405 of orders-server005): cfgserver status replicas"),
-        "{overview}"
-    );
+    assert!(overview.contains("30 s (10.2.0.1:6405 of orders-server005): cfgserver status replicas"), "{overview}");
     let metrics = fleet.metrics(&mut SwitchCounts::default());
     for series in [
         "cfgserver_replica_lag_bytes{group=\"orders-server005\",replica=\"10.2.0.1:6405\"} 12582912\n",
@@ -253,16 +211,10 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     let status = fleet.status();
     assert_eq!(status.health, Health::Degraded);
     let reason = "OOM: 16.0 of 16.0 GiB of maxmemory in use, and nothing can be evicted";
-    assert_eq!(
-        status.problems[0].text,
-        format!("refuses writes: {reason} (raise maxmemory, or delete data)")
-    );
+    assert_eq!(status.problems[0].text, format!("refuses writes: {reason} (raise maxmemory, or delete data)"));
     assert_eq!(status.problems[0].names, ["orders-server001"]);
     let shown = show_group(&fleet.group_status("orders-server001"), &[], PlanDetail::Full);
-    assert!(
-        shown.starts_with(&format!("orders-server001 REFUSES WRITES: {reason}")),
-        "{shown}"
-    );
+    assert!(shown.starts_with(&format!("orders-server001 REFUSES WRITES: {reason}")), "{shown}");
 
     fleet.make_replica("orders-server002");
     let status = fleet.status();
@@ -315,14 +267,8 @@ fn a_failed_node_is_a_problem_with_what_may_still_fail() {
         assert_eq!(status.problems[0].kind, "node-down");
         status.problems[0].text.clone()
     });
-    assert!(
-        texts[0].ends_with("; the cluster can lose 1 more. Start it, or: cfgserver node replace 4"),
-        "{texts:?}"
-    );
-    assert!(
-        texts[1].contains("; the cluster cannot tolerate another node failure"),
-        "{texts:?}"
-    );
+    assert!(texts[0].ends_with("; the cluster can lose 1 more. Start it, or: cfgserver node replace 4"), "{texts:?}");
+    assert!(texts[1].contains("; the cluster cannot tolerate another node failure"), "{texts:?}");
 }
 
 #[test]
@@ -333,10 +279,7 @@ fn a_node_on_a_drained_host_is_expected_to_be_away() {
     let status = fleet.status();
     assert_eq!(status.problems, []);
     assert!(
-        status
-            .notes
-            .iter()
-            .any(|note| note.text == "node 3 is offline: its host is drained"),
+        status.notes.iter().any(|note| note.text == "node 3 is offline: its host is drained"),
         "{:?}",
         status.notes
     );
@@ -363,10 +306,7 @@ fn a_busy_primary_is_shown_with_the_time_that_it_has_left() {
     let status = fleet.status();
     assert_eq!(kinds(&status), ["primary-silent"]);
     let text = &status.problems[0].text;
-    assert!(
-        text.contains("has been busy for 8 s") && text.contains("failover in about 22 s"),
-        "{text}"
-    );
+    assert!(text.contains("has been busy for 8 s") && text.contains("failover in about 22 s"), "{text}");
 }
 
 #[test]
@@ -374,15 +314,8 @@ fn a_full_disk_of_any_node_is_a_problem() {
     let mut fleet = fleet();
     (fleet.node.lacks_room, fleet.node.disk_free) = (true, Some(9 << 20));
     let status = fleet.status();
-    assert_eq!(
-        (status.problems[0].kind.as_str(), status.problems[0].what.as_str()),
-        ("disk-full", "node 1")
-    );
-    assert!(
-        status.problems[0].text.contains("(9 MiB free)"),
-        "{:?}",
-        status.problems
-    );
+    assert_eq!((status.problems[0].kind.as_str(), status.problems[0].what.as_str()), ("disk-full", "node 1"));
+    assert!(status.problems[0].text.contains("(9 MiB free)"), "{:?}", status.problems);
     fleet.node.peers[0].lacks_room = true;
     assert_eq!(fleet.status().problems[0].names, ["1", "2"]);
 }
@@ -393,30 +326,14 @@ fn what_any_node_says_is_wrong_with_itself_is_a_problem() {
     let mut fleet = fleet();
     fleet.node.peers[0].complaints.slow_subscribers = true;
     fleet.node.peers[1].complaints.certificate = true;
-    fleet.node.complaints = NodeWarnings {
-        slow_subscribers: true,
-        certificate: true,
-        ..NodeWarnings::default()
-    };
+    fleet.node.complaints = NodeWarnings { slow_subscribers: true, certificate: true, ..NodeWarnings::default() };
     let status = fleet.status();
-    let shown: Vec<_> = status
-        .problems
-        .iter()
-        .map(|one| (one.kind.as_str(), one.names.len()))
-        .collect();
+    let shown: Vec<_> = status.problems.iter().map(|one| (one.kind.as_str(), one.names.len())).collect();
     assert_eq!(status.health, Health::Degraded);
-    assert_eq!(
-        shown,
-        [("slow-subscribers", 2), ("certificate", 1)],
-        "its own certificates have a line each"
-    );
+    assert_eq!(shown, [("slow-subscribers", 2), ("certificate", 1)], "its own certificates have a line each");
     fleet.node.peers[1].down = true;
     let kinds: Vec<_> = fleet.status().problems.into_iter().map(|one| one.kind).collect();
-    assert_eq!(
-        kinds,
-        ["node-down", "slow-subscribers"],
-        "what it said then is no longer known"
-    );
+    assert_eq!(kinds, ["node-down", "slow-subscribers"], "what it said then is no longer known");
 }
 
 #[test]
@@ -433,14 +350,8 @@ fn an_upgrade_that_has_not_reached_every_node_is_shown_and_is_no_problem() {
     assert!(fleet.status().notes.is_empty());
     fleet.node.peers[2].release = Some(Release::FIRST);
     let status = fleet.status();
-    let expected = format!(
-        "the nodes run different versions: 0.1.0 on 4; {} on 1, 2, 3, 5",
-        Release::CURRENT
-    );
-    assert_eq!(
-        (status.health, status.notes[0].text.as_str()),
-        (Health::Ok, expected.as_str())
-    );
+    let expected = format!("the nodes run different versions: 0.1.0 on 4; {} on 1, 2, 3, 5", Release::CURRENT);
+    assert_eq!((status.health, status.notes[0].text.as_str()), (Health::Ok, expected.as_str()));
 }
 
 #[test]
@@ -455,10 +366,7 @@ fn settings_that_hold_failovers_back_are_shown_and_are_no_problem() {
     let quorum = Setting::Quorum(6);
     fleet.set("sigma-server001", quorum);
     let status = fleet.status();
-    assert_eq!(
-        (status.health, status.problems[0].kind.as_str()),
-        (Health::Degraded, "quorum-too-high")
-    );
+    assert_eq!((status.health, status.problems[0].kind.as_str()), (Health::Degraded, "quorum-too-high"));
 }
 
 #[test]
@@ -500,9 +408,7 @@ fn a_region_that_could_not_take_over_is_a_problem_unless_its_host_is_drained() {
     let problem = &status.problems[2];
     assert_eq!((problem.what.as_str(), problem.count), ("region nj", 1));
     assert!(
-        problem
-            .text
-            .starts_with("has no healthy replica of 20 groups and could not take them over"),
+        problem.text.starts_with("has no healthy replica of 20 groups and could not take them over"),
         "{problem:?}"
     );
     let series = "cfgserver_problems{kind=\"region-not-ready\"} 1";
@@ -517,9 +423,7 @@ fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     fleet.in_regions();
     let primary = fleet.seen("orders-server017", Role::Primary);
     let info = Arc::make_mut(primary.last_info.as_mut().unwrap());
-    info.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n")
-        .unwrap()
-        .release;
+    info.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n").unwrap().release;
     (info.primary_offset, info.replicas) = (9_000, Vec::new());
     Arc::make_mut(&mut primary.offset_history).record(info, primary.last_info_at.unwrap().minus(90_000));
     let replica = fleet.seen("orders-server017", Role::Replica);
@@ -596,12 +500,7 @@ fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second_timed() {
     let text = serde_json::to_string(&status).unwrap();
     let took = begin.elapsed();
     assert_eq!(status.groups.one_copy, 10_000);
-    assert!(
-        status
-            .attention
-            .iter()
-            .all(|row| row.condition.health == GroupHealth::OneCopy)
-    );
+    assert!(status.attention.iter().all(|row| row.condition.health == GroupHealth::OneCopy));
     assert_eq!(status.attention.len() as u64 + status.left_out.attention, 10_000);
     assert_eq!((status.replicas.len(), status.left_out.replicas), (2_000, 8_000));
     assert!(text.len() < 2 << 20, "{} bytes", text.len());
@@ -631,10 +530,7 @@ fn unprotected_nodes_are_a_problem_only_beside_protected_ones() {
     fleet.node.peers[0].protected = Some(false);
     assert_eq!(kinds_and_names(&fleet), []);
     fleet.node.protected = true;
-    assert_eq!(
-        kinds_and_names(&fleet),
-        [("protection-differs".into(), vec!["2".into()])]
-    );
+    assert_eq!(kinds_and_names(&fleet), [("protection-differs".into(), vec!["2".into()])]);
     fleet.node.peers[0].protected = Some(true);
     assert_eq!(kinds_and_names(&fleet), [], "the others are of an earlier version");
 }

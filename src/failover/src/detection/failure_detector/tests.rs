@@ -15,10 +15,7 @@ const RULES: DetectorRules = DetectorRules {
     max_interval_ms: 1_000,
     level: ProbeLevel::Calm,
 };
-const REPLICA: DetectorRules = DetectorRules {
-    recorded_role: Role::Replica,
-    ..RULES
-};
+const REPLICA: DetectorRules = DetectorRules { recorded_role: Role::Replica, ..RULES };
 const UP: Option<Verdict> = Some(Verdict::Up);
 
 fn at(ms: u64) -> Instant {
@@ -122,10 +119,7 @@ fn a_refused_password_is_a_cause_of_its_own_until_the_instance_is_silent() {
 
 #[test]
 fn refused_connections_outweigh_a_refused_password() {
-    let mut detector = asked(DetectorRules {
-        refused_after_ms: 100,
-        ..RULES
-    });
+    let mut detector = asked(DetectorRules { refused_after_ms: 100, ..RULES });
     detector.on_ping_reply(PingReply::Locked, at(1_200));
     detector.on_connection_refused(at(1_300));
     detector.on_connection_refused(at(1_400));
@@ -140,22 +134,13 @@ fn an_acceptable_reply_makes_the_instance_up_again() {
     assert_eq!(detector.update_verdict(at(1_300)), UP);
 }
 
-const SPARSE: DetectorRules = DetectorRules {
-    level: ProbeLevel::Sparse,
-    ..RULES
-};
+const SPARSE: DetectorRules = DetectorRules { level: ProbeLevel::Sparse, ..RULES };
 
 #[test]
 fn a_large_fleet_gets_half_as_many_of_the_frequent_pings() {
     let periods = |recorded_role| {
-        [200, 1_000, 3_000, 8_000, 20_000, 30_000].map(|down_after_ms| {
-            DetectorRules {
-                recorded_role,
-                down_after_ms,
-                ..SPARSE
-            }
-            .period_ms()
-        })
+        [200, 1_000, 3_000, 8_000, 20_000, 30_000]
+            .map(|down_after_ms| DetectorRules { recorded_role, down_after_ms, ..SPARSE }.period_ms())
     };
     assert_eq!(periods(Role::Primary), [50, 200, 600, 1_000, 2_000, 3_000]);
     assert_eq!(periods(Role::Replica), [2_000, 2_000, 3_000, 3_000, 3_000, 3_000]);
@@ -163,18 +148,11 @@ fn a_large_fleet_gets_half_as_many_of_the_frequent_pings() {
 
 #[test]
 fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
-    let rules = |down_after_ms, recorded, pace| DetectorRules {
-        down_after_ms,
-        recorded_role: recorded,
-        level: pace,
-        ..RULES
-    };
+    let rules =
+        |down_after_ms, recorded, pace| DetectorRules { down_after_ms, recorded_role: recorded, level: pace, ..RULES };
     let period = |down_after_ms, recorded, pace| rules(down_after_ms, recorded, pace).period_ms();
     let primary = |down_after_ms| period(down_after_ms, Role::Primary, ProbeLevel::Calm);
-    assert_eq!(
-        [1, 400, 1_000, 5_000, 20_000, 30_000, 60_000].map(primary),
-        [50, 50, 100, 500, 2_000, 3_000, 3_000]
-    );
+    assert_eq!([1, 400, 1_000, 5_000, 20_000, 30_000, 60_000].map(primary), [50, 50, 100, 500, 2_000, 3_000, 3_000]);
     let replica = |down_after_ms| period(down_after_ms, Role::Replica, ProbeLevel::Calm);
     assert_eq!([1_000, 20_000, 60_000].map(replica), [1_000, 2_000, 3_000]);
     assert_eq!(period(30_000, Role::Replica, ProbeLevel::Near), 1_000);
@@ -183,10 +161,7 @@ fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
         [300, 1_000]
     );
     for role in [Role::Primary, Role::Replica] {
-        assert_eq!(
-            [1_000, 30_000].map(|down_after_ms| period(down_after_ms, role, ProbeLevel::Alert)),
-            [100, 1_000]
-        );
+        assert_eq!([1_000, 30_000].map(|down_after_ms| period(down_after_ms, role, ProbeLevel::Alert)), [100, 1_000]);
     }
     let retry = |recorded, pace| rules(1_000, recorded, pace).retry_ms();
     assert_eq!(
@@ -198,19 +173,11 @@ fn primaries_are_probed_ten_times_within_down_after_between_50_ms_and_3_s() {
     assert_eq!(retry(Role::Primary, ProbeLevel::Remote), 1_000);
     let distant = |down_after_ms| period(down_after_ms, Role::Replica, ProbeLevel::Distant);
     assert_eq!([500, 3_000, 30_000].map(distant), [1_000, 3_000, 5_000]);
-    assert_eq!(
-        period(30_000, Role::Primary, ProbeLevel::Distant),
-        3_000,
-        "every node votes about primaries"
-    );
+    assert_eq!(period(30_000, Role::Primary, ProbeLevel::Distant), 3_000, "every node votes about primaries");
     for role in [Role::Primary, Role::Replica] {
         assert_eq!(period(3_000, role, ProbeLevel::Remote), 60_000);
     }
-    let hastened = DetectorRules {
-        max_interval_ms: 200,
-        level: ProbeLevel::Distant,
-        ..REPLICA
-    };
+    let hastened = DetectorRules { max_interval_ms: 200, level: ProbeLevel::Distant, ..REPLICA };
     assert_eq!(hastened.period_ms(), 200, "set by the operator");
 }
 
@@ -251,10 +218,7 @@ fn a_second_connection_is_wanted_at_half_of_down_after() {
 
 #[test]
 fn a_shorter_down_after_counts_at_once_for_an_unanswered_ping() {
-    let long = DetectorRules {
-        down_after_ms: 30_000,
-        ..RULES
-    };
+    let long = DetectorRules { down_after_ms: 30_000, ..RULES };
     let mut detector = up(long);
     detector.on_probe_sent(at(1_100));
     assert_eq!(detector.update_verdict(at(5_000)), None);
@@ -264,11 +228,7 @@ fn a_shorter_down_after_counts_at_once_for_an_unanswered_ping() {
     assert_eq!(detector.update_verdict(at(6_000)), UP);
 }
 
-const REFUSED: DetectorRules = DetectorRules {
-    down_after_ms: 30_000,
-    refused_after_ms: 200,
-    ..RULES
-};
+const REFUSED: DetectorRules = DetectorRules { down_after_ms: 30_000, refused_after_ms: 200, ..RULES };
 
 #[test]
 fn refused_connections_make_an_instance_down_after_refused_after() {
@@ -312,10 +272,7 @@ fn refused_connections_mean_nothing_when_that_is_off() {
     assert_eq!(detector.refused_due(), None);
 }
 
-const REBOOT: DetectorRules = DetectorRules {
-    reboot_down_after_ms: 2_000,
-    ..RULES
-};
+const REBOOT: DetectorRules = DetectorRules { reboot_down_after_ms: 2_000, ..RULES };
 
 #[test]
 fn a_restarted_primary_that_only_loads_is_down_after_its_time() {
@@ -335,13 +292,7 @@ fn a_restarted_primary_that_only_loads_is_down_after_its_time() {
 
 #[test]
 fn a_restart_does_not_count_for_replicas_or_when_it_is_off() {
-    for rules in [
-        RULES,
-        DetectorRules {
-            recorded_role: Role::Replica,
-            ..REBOOT
-        },
-    ] {
+    for rules in [RULES, DetectorRules { recorded_role: Role::Replica, ..REBOOT }] {
         let mut detector = up(rules);
         detector.on_info(&facts("a", "slave"), at(100));
         detector.on_info(&facts("b", "slave"), at(200));
@@ -383,16 +334,10 @@ fn a_changed_recorded_role_clears_the_wrong_role() {
 #[test]
 fn the_first_info_is_compared_with_the_recorded_role() {
     let mut detector = up(RULES);
-    assert_eq!(
-        detector.on_info(&facts("a", "slave"), at(200)).new_role,
-        Some(Role::Replica)
-    );
+    assert_eq!(detector.on_info(&facts("a", "slave"), at(200)).new_role, Some(Role::Replica));
     assert_eq!(detector.role_since(), at(200));
     assert_eq!(detector.on_info(&facts("a", "slave"), at(300)).new_role, None);
-    assert_eq!(
-        detector.on_info(&facts("a", "master"), at(400)).new_role,
-        Some(Role::Primary)
-    );
+    assert_eq!(detector.on_info(&facts("a", "master"), at(400)).new_role, Some(Role::Primary));
     assert_eq!(up(RULES).on_info(&facts("a", "master"), at(200)).new_role, None);
 }
 
@@ -408,21 +353,14 @@ fn a_stall_of_this_node_is_subtracted_from_the_silence() {
     detector.discount_stall(stall);
     assert_eq!(detector.update_verdict(at(5_000)), None);
     assert_eq!(detector.update_verdict(at(5_799)), None);
-    assert_eq!(
-        detector.update_verdict(at(5_800)),
-        down(5_800),
-        "200 ms before the stall and 800 ms after it"
-    );
+    assert_eq!(detector.update_verdict(at(5_800)), down(5_800), "200 ms before the stall and 800 ms after it");
 }
 
 #[test]
 fn a_stall_does_not_take_back_a_verdict() {
     let mut detector = asked(RULES);
     detector.update_verdict(at(1_100));
-    detector.discount_stall(Stall {
-        from: at(1_200),
-        to: at(9_000),
-    });
+    detector.discount_stall(Stall { from: at(1_200), to: at(9_000) });
     assert_eq!(detector.update_verdict(at(9_000)), None);
     assert!(detector.verdict().is_down());
 }
@@ -431,10 +369,7 @@ fn a_stall_does_not_take_back_a_verdict() {
 fn a_stall_is_subtracted_from_refused_connections_too() {
     let mut detector = up(REFUSED);
     detector.on_connection_refused(at(300));
-    detector.discount_stall(Stall {
-        from: at(350),
-        to: at(1_350),
-    });
+    detector.discount_stall(Stall { from: at(350), to: at(1_350) });
     detector.on_connection_refused(at(1_360));
     assert_eq!(detector.update_verdict(at(1_360)), None);
     assert_eq!(detector.refused_due(), Some(at(1_500)));
@@ -443,27 +378,17 @@ fn a_stall_is_subtracted_from_refused_connections_too() {
 /// The instance had refused connections before the stall and replied to INFO after it.
 #[test]
 fn a_stall_is_subtracted_from_silence_while_the_instance_is_down_for_another_cause() {
-    let mut detector = asked(DetectorRules {
-        down_after_ms: 1_000,
-        ..REFUSED
-    });
+    let mut detector = asked(DetectorRules { down_after_ms: 1_000, ..REFUSED });
     for ms in (300..=700).step_by(100) {
         detector.on_connection_refused(at(ms));
     }
     assert_eq!(detector.update_verdict(at(700)), down(700));
-    detector.discount_stall(Stall {
-        from: at(800),
-        to: at(9_000),
-    });
+    detector.discount_stall(Stall { from: at(800), to: at(9_000) });
     assert_eq!(detector.update_verdict(at(9_000)), None, "still refusing");
     detector.on_info(&facts("new", "master"), at(9_000));
     assert_eq!(detector.update_verdict(at(9_000)), UP);
     assert_eq!(detector.update_verdict(at(9_299)), None);
-    assert_eq!(
-        detector.update_verdict(at(9_300)),
-        down(9_300),
-        "700 ms before it and 300 ms after it"
-    );
+    assert_eq!(detector.update_verdict(at(9_300)), down(9_300), "700 ms before it and 300 ms after it");
 }
 
 #[test]
@@ -471,9 +396,7 @@ fn without_a_run_id_a_restart_is_seen_by_the_uptime() {
     let mut detector = up(RULES);
     let mut informed = |uptime_s: u64| {
         let text = format!("tcp_port:1\r\nprocess_id:1\r\nrole:master\r\nuptime_in_seconds:{uptime_s}\r\n");
-        detector
-            .on_info(&parse_info(text.as_bytes()).unwrap(), at(200))
-            .rebooted
+        detector.on_info(&parse_info(text.as_bytes()).unwrap(), at(200)).rebooted
     };
     assert_eq!([5, 5, 9, 0, 1].map(&mut informed), [false, false, false, true, false]);
 }
@@ -489,18 +412,10 @@ fn a_node_that_cannot_open_connections_reaches_no_down_verdict() {
     assert_eq!(detector.update_verdict(at(60_000)), None);
     // The silence before the local errors and after the recovery counts; the time in between does not.
     detector.on_local_recovery(at(61_000));
-    assert_eq!(
-        detector.update_verdict(at(61_949)),
-        None,
-        "neither silent for long nor up"
-    );
+    assert_eq!(detector.update_verdict(at(61_949)), None, "neither silent for long nor up");
     assert_eq!(detector.update_verdict(at(61_950)), down(61_950));
     detector.on_local_error(at(62_000));
-    assert_eq!(
-        detector.update_verdict(at(90_000)),
-        None,
-        "a Down verdict stays until the instance replies"
-    );
+    assert_eq!(detector.update_verdict(at(90_000)), None, "a Down verdict stays until the instance replies");
     detector.on_ping_reply(PingReply::Pong, at(90_100));
     assert_eq!(detector.update_verdict(at(90_100)), UP);
 }

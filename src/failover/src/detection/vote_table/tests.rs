@@ -16,28 +16,15 @@ fn key(group: u64) -> VoteKey {
 }
 
 fn vote(group: u64, verdict: VoteVerdict) -> Vote {
-    Vote {
-        key: key(group),
-        verdict,
-        has_ended: false,
-        reach: Vec::from(["10.0.0.2:6379".parse().unwrap()]),
-        fit: None,
-    }
+    Vote { key: key(group), verdict, has_ended: false, reach: Vec::from(["10.0.0.2:6379".parse().unwrap()]), fit: None }
 }
 
 fn whole(sequence: u64, votes: &[Vote]) -> VoteReport {
-    VoteReport {
-        sequence,
-        whole: true,
-        votes: votes.to_vec(),
-    }
+    VoteReport { sequence, whole: true, votes: votes.to_vec() }
 }
 
 fn part(sequence: u64, votes: &[Vote]) -> VoteReport {
-    VoteReport {
-        whole: false,
-        ..whole(sequence, votes)
-    }
+    VoteReport { whole: false, ..whole(sequence, votes) }
 }
 
 fn groups(ids: &[u64]) -> BTreeSet<GroupId> {
@@ -59,63 +46,39 @@ fn a_whole_report_is_accepted_and_counted() {
     assert_eq!(counts(&table, &key(1), 10), (1, 0));
     assert_eq!(counts(&table, &key(2), 10), (0, 1));
     let tally = table.tally(&key(1), VOTERS.into_iter(), Instant(10));
-    assert_eq!(
-        tally.reachable,
-        BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))])
-    );
+    assert_eq!(tally.reachable, BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))]));
 }
 
 #[test]
 fn a_vote_without_candidates_counts_for_all_replicas_that_the_node_reaches() {
     let counted = |fit: Option<BTreeSet<_>>| {
         let mut table = VoteTable::new(1_500);
-        let vote = Vote {
-            fit,
-            ..vote(1, VoteVerdict::Down)
-        };
+        let vote = Vote { fit, ..vote(1, VoteVerdict::Down) };
         table.receive(1, &whole(7, &[vote]), Instant(0));
         table.tally(&key(1), VOTERS.into_iter(), Instant(10)).eligible
     };
-    assert_eq!(
-        counted(None),
-        BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))])
-    );
+    assert_eq!(counted(None), BTreeMap::from([(1, BTreeSet::from_iter(vote(1, VoteVerdict::Down).reach))]));
     assert_eq!(counted(Some(BTreeSet::new())), BTreeMap::from([(1, BTreeSet::new())]));
 }
 
 #[test]
 fn a_partial_report_is_accepted_when_none_before_it_is_missing() {
     let mut table = VoteTable::new(1_500);
-    table.receive(
-        1,
-        &whole(7, &[vote(1, VoteVerdict::Up), vote(2, VoteVerdict::Up)]),
-        Instant(0),
-    );
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Up), vote(2, VoteVerdict::Up)]), Instant(0));
     let (ack, changed) = table.receive(1, &part(8, &[vote(1, VoteVerdict::Down)]), Instant(50));
     assert_eq!((ack, changed), (VoteAck::Taken, groups(&[1])));
     assert_eq!(counts(&table, &key(1), 50), (1, 0));
-    assert_eq!(
-        counts(&table, &key(2), 50),
-        (0, 1),
-        "groups that a part does not name keep their votes"
-    );
+    assert_eq!(counts(&table, &key(2), 50), (0, 1), "groups that a part does not name keep their votes");
 }
 
 #[test]
 fn a_report_after_a_gap_or_from_an_unknown_node_is_answered_with_want_whole() {
     let mut table = VoteTable::new(1_500);
     let change = [vote(1, VoteVerdict::Down)];
-    assert_eq!(
-        table.receive(1, &part(1, &change), Instant(0)),
-        (VoteAck::WantWhole, groups(&[]))
-    );
+    assert_eq!(table.receive(1, &part(1, &change), Instant(0)), (VoteAck::WantWhole, groups(&[])));
     table.receive(1, &whole(7, &[vote(1, VoteVerdict::Up)]), Instant(0));
     assert_eq!(table.receive(1, &part(9, &change), Instant(10)).0, VoteAck::WantWhole);
-    assert_eq!(
-        counts(&table, &key(1), 10),
-        (0, 1),
-        "a report that was not accepted changes nothing"
-    );
+    assert_eq!(counts(&table, &key(1), 10), (0, 1), "a report that was not accepted changes nothing");
     assert_eq!(table.receive(1, &whole(10, &change), Instant(20)).0, VoteAck::Taken);
     assert_eq!(counts(&table, &key(1), 20), (1, 0));
 }
@@ -125,23 +88,14 @@ fn a_delayed_duplicate_does_not_bring_back_an_old_verdict() {
     let mut table = VoteTable::new(1_500);
     table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(0));
     table.receive(1, &whole(8, &[vote(1, VoteVerdict::Up)]), Instant(10));
-    assert_eq!(
-        table
-            .receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(20))
-            .0,
-        VoteAck::WantWhole
-    );
+    assert_eq!(table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down)]), Instant(20)).0, VoteAck::WantWhole);
     assert_eq!(counts(&table, &key(1), 20), (0, 1));
 }
 
 #[test]
 fn a_group_that_a_whole_report_does_not_name_has_no_vote() {
     let mut table = VoteTable::new(1_500);
-    table.receive(
-        1,
-        &whole(7, &[vote(1, VoteVerdict::Down), vote(2, VoteVerdict::Up)]),
-        Instant(0),
-    );
+    table.receive(1, &whole(7, &[vote(1, VoteVerdict::Down), vote(2, VoteVerdict::Up)]), Instant(0));
     let (_, changed) = table.receive(1, &whole(8, &[vote(2, VoteVerdict::Up)]), Instant(10));
     assert_eq!(changed, groups(&[1]));
     assert_eq!(counts(&table, &key(1), 10), (0, 0));
@@ -158,11 +112,7 @@ fn votes_expire_unless_they_are_refreshed() {
     assert_eq!(table.next_expiry(Instant(2_500)), None);
     assert_eq!(table.expire(Instant(2_500)), groups(&[1]));
     assert_eq!(table.receive(1, &part(9, &[]), Instant(2_600)).0, VoteAck::WantWhole);
-    assert_eq!(
-        table.receive(1, &whole(3, &[]), Instant(2_700)).0,
-        VoteAck::Taken,
-        "expired is forgotten"
-    );
+    assert_eq!(table.receive(1, &whole(3, &[]), Instant(2_700)).0, VoteAck::Taken, "expired is forgotten");
 }
 
 #[test]
@@ -190,14 +140,8 @@ fn a_vote_for_another_key_does_not_count() {
     table.receive(1, &whole(1, &[vote(1, VoteVerdict::Down)]), Instant(0));
     let other = [
         VoteKey { epoch: 5, ..key(1) },
-        VoteKey {
-            address: "10.0.0.9:6379".parse().unwrap(),
-            ..key(1)
-        },
-        VoteKey {
-            run_id: Some(RunId::new("bb")),
-            ..key(1)
-        },
+        VoteKey { address: "10.0.0.9:6379".parse().unwrap(), ..key(1) },
+        VoteKey { run_id: Some(RunId::new("bb")), ..key(1) },
         VoteKey { run_id: None, ..key(1) },
         key(2),
     ];

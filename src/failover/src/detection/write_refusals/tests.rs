@@ -1,9 +1,6 @@
 use super::*;
 
-const OOM: WriteRefusal = WriteRefusal::Memory {
-    used: 955_408,
-    limit: 958_400,
-};
+const OOM: WriteRefusal = WriteRefusal::Memory { used: 955_408, limit: 958_400 };
 
 /// What a fresh Redis 7.0 shows, and after it the given lines, of which the last of a name counts.
 fn info(lines: &str) -> Vec<u8> {
@@ -40,10 +37,7 @@ fn memory_that_is_used_up_refuses_writes_until_there_is_more() {
 fn a_cache_that_goes_on_refusing_writes_has_nothing_to_evict() {
     let cache = |count| format!("maxmemory:958400 maxmemory_policy:allkeys-lru errorstat_OOM:count={count}");
     let [first, second, third] = [1, 2, 3].map(cache);
-    assert_eq!(
-        found(&[&first, &second, &third, &third]),
-        [vec![], vec![], vec![OOM], vec![]]
-    );
+    assert_eq!(found(&[&first, &second, &third, &third]), [vec![], vec![], vec![OOM], vec![]]);
 }
 
 #[test]
@@ -60,10 +54,7 @@ fn a_failed_snapshot_counts_only_where_writes_are_refused_for_it() {
     let failed = "rdb_last_bgsave_status:err";
     let refused = "rdb_last_bgsave_status:err errorstat_MISCONF:count=1";
     let saved = "errorstat_MISCONF:count=2";
-    assert_eq!(
-        found(&["", failed, refused, saved]),
-        [vec![], vec![], vec![WriteRefusal::Snapshot], vec![]]
-    );
+    assert_eq!(found(&["", failed, refused, saved]), [vec![], vec![], vec![WriteRefusal::Snapshot], vec![]]);
     let log = "aof_enabled:1 aof_last_write_status:err";
     assert_eq!(found(&[log, ""]), [vec![WriteRefusal::AppendOnlyFile], vec![]]);
 }
@@ -71,10 +62,7 @@ fn a_failed_snapshot_counts_only_where_writes_are_refused_for_it() {
 #[test]
 fn too_few_replicas_refuse_writes_only_where_some_are_wanted() {
     let none = vec![WriteRefusal::Replicas { in_sync: 0 }];
-    assert_eq!(
-        found(&["min_slaves_good_slaves:0", "min_slaves_good_slaves:1", ""]),
-        [none, vec![], vec![]]
-    );
+    assert_eq!(found(&["min_slaves_good_slaves:0", "min_slaves_good_slaves:1", ""]), [none, vec![], vec![]]);
     // The primary requires two replicas. A replica that was briefly away must not look like a lasting shortage.
     let one = vec![WriteRefusal::Replicas { in_sync: 1 }];
     let counts = |count| format!("min_slaves_good_slaves:1 errorstat_NOREPLICAS:count={count}");
@@ -87,10 +75,7 @@ fn connections_count_as_refused_while_there_are_as_many_as_allowed() {
     let refused = "maxclients:5 connected_clients:4 rejected_connections:2";
     let more = "maxclients:100 connected_clients:4 rejected_connections:3";
     let expected = vec![WriteRefusal::Connections { limit: 5 }];
-    assert_eq!(
-        found(&["maxclients:5 connected_clients:4", refused, more]),
-        [vec![], expected, vec![]]
-    );
+    assert_eq!(found(&["maxclients:5 connected_clients:4", refused, more]), [vec![], expected, vec![]]);
 }
 
 #[test]

@@ -21,10 +21,7 @@ pub fn recovery_advice(input: &PlannerInput<'_>, state: &PlannerState, now: Inst
         (why.to_owned(), restore::likely_primary(facts)?)
     } else if needs_recovery(facts) {
         let best = best_data(facts, record)?;
-        (
-            format!("the primary has restarted{}", obstacle(facts, record, best)),
-            best,
-        )
+        (format!("the primary has restarted{}", obstacle(facts, record, best)), best)
     } else {
         let best = best_data(facts, record).filter(|_| group.outage.is_some())?;
         let selection = choose(facts, SelectionPurpose::Outage);
@@ -44,9 +41,7 @@ pub fn recovery_advice(input: &PlannerInput<'_>, state: &PlannerState, now: Inst
         format!("--allow-old-data --to {best}")
     };
     let arguments = shell::operand_with(&group.name, &options);
-    Some(format!(
-        "{why}. To go on now, at the risk of confirmed writes: cfgserver failover {arguments}"
-    ))
+    Some(format!("{why}. To go on now, at the risk of confirmed writes: cfgserver failover {arguments}"))
 }
 
 /// Continues the sentence that the primary has restarted.
@@ -57,17 +52,11 @@ fn obstacle(facts: &Facts<'_>, record: &Durability, best: Address) -> String {
     let is_missing = |address: &Address| {
         facts.answer(*address).is_none() && recovery::is_awaited(facts, record, *address, facts.now)
     };
-    let missing = Vec::from_iter(
-        facts
-            .unquarantined()
-            .filter(is_missing)
-            .map(|address| address.to_string()),
-    );
+    let missing = Vec::from_iter(facts.unquarantined().filter(is_missing).map(|address| address.to_string()));
     if !missing.is_empty() {
         let limit = facts.group.config.accept_loss_after_ms;
-        let limit = limit.map_or_else(String::new, |ms| {
-            format!(", for at most {} unless it is loading", format_duration(ms))
-        });
+        let limit =
+            limit.map_or_else(String::new, |ms| format!(", for at most {} unless it is loading", format_duration(ms)));
         return format!("; waiting for {}, which may have more{limit}", missing.join(", "));
     }
     if is_promotable(facts, best) {

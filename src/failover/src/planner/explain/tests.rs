@@ -38,24 +38,9 @@ impl Scene {
         let mut loading = healthy_info("c", Role::Replica);
         loading.loading = true;
         let sightings = BTreeMap::from([
-            (
-                primary,
-                seen(
-                    "a",
-                    Role::Primary,
-                    Verdict::Down {
-                        since: NOW.minus(1_500),
-                    },
-                ),
-            ),
+            (primary, seen("a", Role::Primary, Verdict::Down { since: NOW.minus(1_500) })),
             (first, seen("b", Role::Replica, Verdict::Up)),
-            (
-                second,
-                Sighting {
-                    last_info: Some(Arc::new(loading)),
-                    ..seen("c", Role::Replica, Verdict::Up)
-                },
-            ),
+            (second, Sighting { last_info: Some(Arc::new(loading)), ..seen("c", Role::Replica, Verdict::Up) }),
         ]);
         let tally = Tally {
             down: 2,
@@ -64,11 +49,7 @@ impl Scene {
             reachable: BTreeMap::from([(1, BTreeSet::from([first, second])), (2, BTreeSet::new())]),
             ..Tally::default()
         };
-        Self {
-            group,
-            sightings,
-            tally,
-        }
+        Self { group, sightings, tally }
     }
 
     fn lines(&self) -> Vec<String> {
@@ -93,11 +74,7 @@ impl Scene {
 #[test]
 fn all_causes_are_explained() {
     let mut case = Scene::down();
-    case.group.outage = Some(Outage {
-        since: Timestamp(WALL.0 - 12_000),
-        votes: 2,
-        silent_ms: None,
-    });
+    case.group.outage = Some(Outage { since: Timestamp(WALL.0 - 12_000), votes: 2, silent_ms: None });
     case.group.config.automatic = AutoFailover::OffUntil(Timestamp(WALL.0 + 700_000));
     let expected = [
         "group g: primary 10.0.0.1:6379, epoch 0, config epoch 0, version 1",
@@ -120,37 +97,19 @@ fn the_next_attempt_is_explained_for_each_cause() {
     let mut case = Scene::down();
     assert_eq!(case.line("next attempt"), "next attempt: at once");
     case.sightings.remove(&ADDRESSES[1]);
-    assert_eq!(
-        case.line("next attempt"),
-        "next attempt: when a replica can be promoted"
-    );
-    assert!(
-        case.line("replica 10.0.0.2")
-            .ends_with("not seen yet; cannot be promoted: not seen yet")
-    );
+    assert_eq!(case.line("next attempt"), "next attempt: when a replica can be promoted");
+    assert!(case.line("replica 10.0.0.2").ends_with("not seen yet; cannot be promoted: not seen yet"));
     case.group.config.automatic = AutoFailover::Off;
-    assert_eq!(
-        case.line("next attempt"),
-        "next attempt: after cfgserver group resume g"
-    );
+    assert_eq!(case.line("next attempt"), "next attempt: after cfgserver group resume g");
     case.group.config.automatic = AutoFailover::On;
     case.tally.down = 1;
     let waits = "next attempt: when the quorum of 2 nodes sees the primary down";
     assert_eq!(case.line("next attempt"), waits);
-    assert_eq!(
-        case.line("state"),
-        "state: some nodes see the primary down, but fewer than the quorum"
-    );
+    assert_eq!(case.line("state"), "state: some nodes see the primary down, but fewer than the quorum");
     (case.tally.down, case.tally.up, case.group.config.quorum) = (1, 2, 1);
-    assert_eq!(
-        case.line("state"),
-        "state: enough nodes see the primary down, but a majority sees it up: no failover"
-    );
+    assert_eq!(case.line("state"), "state: enough nodes see the primary down, but a majority sees it up: no failover");
     case.group.config.quorum = 4;
-    assert!(
-        case.line("votes")
-            .ends_with("more than there are nodes: no automatic failover until it is lower")
-    );
+    assert!(case.line("votes").ends_with("more than there are nodes: no automatic failover until it is lower"));
 }
 
 #[test]
@@ -164,20 +123,11 @@ fn a_primary_that_replies_without_usable_info_is_not_called_healthy() {
     };
     case.sightings.insert(ADDRESSES[0], seen.clone());
     assert!(
-        case.line("state")
-            .ends_with("its INFO cannot be used: INFO has no role of a data instance (master or slave)")
+        case.line("state").ends_with("its INFO cannot be used: INFO has no role of a data instance (master or slave)")
     );
-    let refused = Sighting {
-        verdict: Verdict::Down { since: NOW },
-        locked_out: true,
-        ..seen
-    };
+    let refused = Sighting { verdict: Verdict::Down { since: NOW }, locked_out: true, ..seen };
     case.sightings.insert(ADDRESSES[0], refused);
-    assert!(
-        case.line("state").contains("refuses the login of this node"),
-        "{}",
-        case.line("state")
-    );
+    assert!(case.line("state").contains("refuses the login of this node"), "{}", case.line("state"));
 }
 
 /// `status` has no memory of the group, and must not offer a replica that the leader makes wait.
@@ -191,11 +141,8 @@ fn a_node_without_memory_sees_that_a_replica_was_away_when_the_primary_ended() {
     seen.continuity.served_until = Some(NOW.minus(7_000));
     for (ready_at, is_chosen) in [(NOW.minus(60_000), true), (NOW.minus(100), false)] {
         scene.sightings.get_mut(&replica).unwrap().continuity.ready_at = ready_at;
-        let input = PlannerInput {
-            group: &scene.group,
-            sightings: &scene.sightings,
-            ..crate::planner::testing::scene()
-        };
+        let input =
+            PlannerInput { group: &scene.group, sightings: &scene.sightings, ..crate::planner::testing::scene() };
         let memory = PlannerState::at_first_sight(&input, NOW);
         let selection = select(&input, &memory, SelectionPurpose::Outage, NOW);
         assert_eq!(selection.chosen.is_some(), is_chosen, "{:?}", selection.ineligible);

@@ -48,11 +48,7 @@ pub(crate) fn gap(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Gap {
     };
     // A demoted primary still has every write. An unknown gap makes the failover wait until it is reinstated.
     let is_demoted = facts.state.demoted.is_some() && facts.accepts_commands(facts.group.primary);
-    if is_demoted && (is_from_files || gap > Gap::Idle) {
-        Gap::Unknown
-    } else {
-        gap
-    }
+    if is_demoted && (is_from_files || gap > Gap::Idle) { Gap::Unknown } else { gap }
 }
 
 /// Returns for how long the primary is known to have taken writes that a member lacks.
@@ -86,10 +82,7 @@ pub(crate) fn was_absent_at_the_end(facts: &Facts<'_>, replica: &MemberFacts<'_>
 /// Returns the latest moment at which the member can have had every write. A chained replica is no newer than the one it is linked to.
 pub(crate) fn current_until(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<Instant> {
     let own = own_current_until(facts, replica)?;
-    let source = facts
-        .group
-        .upstream_replica(&replica.info)
-        .and_then(|source| facts.member(source));
+    let source = facts.group.upstream_replica(&replica.info).and_then(|source| facts.member(source));
     match source {
         Some(source) if replica.link == Link::Up && source.link.has_replicated() => {
             Some(own_current_until(facts, source).map_or(own, |until| own.min(until)))
@@ -101,10 +94,7 @@ pub(crate) fn current_until(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Opt
 fn own_current_until(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<Instant> {
     let (group, address, info) = (facts.group, replica.address, &*replica.info);
     let seen = facts.sighting(address)?;
-    let replaced_at = group
-        .switches_from(address)
-        .next_back()
-        .map(|switch| facts.instant_of(switch.at));
+    let replaced_at = group.switches_from(address).next_back().map(|switch| facts.instant_of(switch.at));
     // A node that began watching after the switch cannot know whether the member has been in sync since.
     let replaced_at = replaced_at.filter(|at| seen.watched_since <= *at || !replica.is_from_files());
     let marked_at = match replica.record.old {
@@ -146,9 +136,7 @@ fn outage_before(facts: &Facts<'_>, switch: &Switch) -> DurationMs {
     let switched_at = facts.instant_of(switch.at);
     // A refused connection, or a crash that `cfgserver run` reports, ends the outage long before down-after.
     let served_at = facts.sighting(switch.from).and_then(|seen| seen.continuity.served_at);
-    let silent_ms = served_at
-        .filter(|at| *at <= switched_at)
-        .map(|at| switched_at.since(at));
+    let silent_ms = served_at.filter(|at| *at <= switched_at).map(|at| switched_at.since(at));
     let silent_ms = silent_ms.unwrap_or(config.effective_down_after_ms());
     silent_ms.min(config.effective_busy_down_after_ms()) + ROUNDING_MS
 }
@@ -158,25 +146,15 @@ pub(crate) fn primary_end(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Optio
     let group = facts.group;
     let served_at = facts.sighting(group.primary)?.continuity.served_at;
     // Ignore replicas in other regions: they may be linked to a keeper, which outlives the primary.
-    let near = group
-        .replicas()
-        .filter(|(other, _)| !facts.input.fleet.are_apart(group.primary, **other));
+    let near = group.replicas().filter(|(other, _)| !facts.input.fleet.are_apart(group.primary, **other));
     let heard = near.filter_map(|(other, _)| {
-        let other = facts
-            .member(*other)
-            .filter(|other| other.info.primary == Some(group.primary))?;
+        let other = facts.member(*other).filter(|other| other.info.primary == Some(group.primary))?;
         let is_ahead = other.link == Link::Up && other.extent() > replica.extent();
-        let until = other
-            .info
-            .received_until(other.read_at)
-            .filter(|_| is_ahead || served_at.is_none())?;
+        let until = other.info.received_until(other.read_at).filter(|_| is_ahead || served_at.is_none())?;
         Some(until.minus(ROUNDING_MS))
     });
     let switched_at = group.last_promotion().map(|last| facts.instant_of(last.at));
-    let end = served_at
-        .max(heard.max())
-        .map(|at| at.min(lost_at(facts)))
-        .max(switched_at)?;
+    let end = served_at.max(heard.max()).map(|at| at.min(lost_at(facts))).max(switched_at)?;
     if replica.link == Link::Up {
         return Some(end.min(replica.read_at));
     }
@@ -231,27 +209,19 @@ fn wrote_only_pings(primary: &Sighting, ReplicationPosition { replid, offset }: 
 
 /// Whether the data lacks only PINGs of a stream that this node has sampled, which may have ended with a restart of the primary.
 pub(crate) fn lacks_only_pings(facts: &Facts<'_>, info: &InstanceInfo) -> bool {
-    facts
-        .sighting(facts.group.primary)
-        .is_some_and(|primary| positions(info).any(|at| wrote_only_pings(primary, &at)))
+    facts.sighting(facts.group.primary).is_some_and(|primary| positions(info).any(|at| wrote_only_pings(primary, &at)))
 }
 
 /// Whether a snapshot can be dated: this node sampled the primary's stream before it was taken, or it reaches the last switch.
 fn is_sampled(facts: &Facts<'_>, info: &InstanceInfo) -> bool {
     let (group, seen) = (facts.group, facts.sighting(facts.group.primary));
-    let fork = group
-        .last_promotion()
-        .and_then(|last| Some(last.fork.as_ref()?.position()));
+    let fork = group.last_promotion().and_then(|last| Some(last.fork.as_ref()?.position()));
     let is_dated = |ReplicationPosition { replid, offset }| {
         let earlier = seen.and_then(|seen| {
             let exceeded_at = seen.offset_history.first_exceeded_at(&replid, offset);
-            seen.offset_history
-                .offset_at(&replid, exceeded_at.map_or(facts.now, |at| at.minus(1)))
+            seen.offset_history.offset_at(&replid, exceeded_at.map_or(facts.now, |at| at.minus(1)))
         });
-        earlier.is_some()
-            || fork
-                .as_ref()
-                .is_some_and(|fork| fork.replid == replid && fork.offset <= offset)
+        earlier.is_some() || fork.as_ref().is_some_and(|fork| fork.replid == replid && fork.offset <= offset)
     };
     positions(info).any(is_dated) || lacks_only_pings(facts, info)
 }
@@ -259,10 +229,8 @@ fn is_sampled(facts: &Facts<'_>, info: &InstanceInfo) -> bool {
 /// Returns where the data ends in each stream that a primary may have had: its own, and the one it
 /// forked from.
 fn positions(info: &InstanceInfo) -> impl Iterator<Item = ReplicationPosition> {
-    let fork = info.fork_position().map(|fork| ReplicationPosition {
-        offset: fork.offset.min(info.data_offset()),
-        ..fork
-    });
+    let fork =
+        info.fork_position().map(|fork| ReplicationPosition { offset: fork.offset.min(info.data_offset()), ..fork });
     info.position().into_iter().chain(fork)
 }
 
@@ -274,9 +242,7 @@ pub(crate) fn lag_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> DurationMs
 
 /// Returns for how long the primary is known to have served after the last write that a member has.
 pub(crate) fn served_without_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> DurationMs {
-    let served_at = facts
-        .sighting(facts.group.primary)
-        .and_then(|seen| seen.continuity.served_at);
+    let served_at = facts.sighting(facts.group.primary).and_then(|seen| seen.continuity.served_at);
     let lag_ms = served_at.map(|end| lag_until_ms(facts, replica, end));
     lag_ms.max(away_ms(facts, replica)).unwrap_or_default()
 }
@@ -292,16 +258,11 @@ fn lag_until_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>, end: Instant) -> D
     let present = group.primary_lineage().filter(|_| replica.history != History::Current);
     let is_earlier = |at: &ReplicationPosition| group.histories.contains(&at.replid);
     let earlier = positions(info).find(is_earlier).zip(present);
-    let continued = earlier.map(|(at, present)| ReplicationPosition {
-        replid: present.replid.clone(),
-        ..at
+    let continued = earlier.map(|(at, present)| ReplicationPosition { replid: present.replid.clone(), ..at });
+    let lag = positions(info).chain(continued).find_map(|ReplicationPosition { replid, offset }| {
+        let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
+        let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
+        Some(until.min(read_at).min(end).since(since))
     });
-    let lag = positions(info)
-        .chain(continued)
-        .find_map(|ReplicationPosition { replid, offset }| {
-            let since = primary.offset_history.first_exceeded_at(&replid, offset)?;
-            let until = primary.offset_history.ended_at(&replid).unwrap_or(primary.ok_reply_at);
-            Some(until.min(read_at).min(end).since(since))
-        });
     lag.unwrap_or_default()
 }

@@ -57,10 +57,7 @@ pub fn diverged_writes(
     let was_primary = group.switches_from(address).next_back();
     let is_other = |switch: &&Switch| switch.from_run_id.as_ref().is_some_and(|run_id| *run_id != own.run_id);
     if let Some(switch) = was_primary.filter(is_other) {
-        return DivergedWrites {
-            from: Err(RESTARTED),
-            switch: Some(switch.revision),
-        };
+        return DivergedWrites { from: Err(RESTARTED), switch: Some(switch.revision) };
     }
     if let Some(promoted) = promoted
         && let Some((switch, fork)) = forks.find(|(_, fork)| fork.replid == promoted.replid)
@@ -91,28 +88,19 @@ pub fn diverged_writes(
 /// A primary that has restarted since may have come back with less, so that the instance alone has writes from before the
 /// fork too. `None` if the primary has lost its ancestry in the restart, and nothing shows how much it lacks.
 pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>) -> Option<Fork> {
-    let Some(recorded) = group
-        .primary_lineage()
-        .filter(|recorded| recorded.replid != fork.replid)
-    else {
+    let Some(recorded) = group.primary_lineage().filter(|recorded| recorded.replid != fork.replid) else {
         return Some(fork.clone());
     };
     // Ignore INFO from before the promotion. The fork is not in the current history, so only the ancestry matters, and
     // the end offset is arbitrary.
     let current = primary.filter(|info| Kinship::to_group(info, group) == Kinship::Same);
-    let end = ReplicationPosition {
-        replid: recorded.replid.clone(),
-        offset: u64::MAX,
-    };
+    let end = ReplicationPosition { replid: recorded.replid.clone(), offset: u64::MAX };
     let missing = match Timelines::of(group, current).compare(&fork.position(), &end) {
         Relation::Related { own, .. } => own,
         // If only switches lie in between, nothing more is missing here: each of them reports its own loss.
         Relation::Unknown => (recorded.replid2.is_some() && was_passed_on(group, fork)).then_some(0)?,
     };
-    Some(Fork {
-        first: fork.first - missing,
-        ..fork.clone()
-    })
+    Some(Fork { first: fork.first - missing, ..fork.clone() })
 }
 
 /// Whether the history of `fork`, and every later one of the group, ended with a switch instead of a restart.
@@ -125,16 +113,10 @@ fn was_passed_on(group: &Group, fork: &Fork) -> bool {
 /// Whether the primary has every write of the history `replid`: it is the primary's own, or ended with a switchover.
 pub fn is_passed_on(group: &Group, replid: &str) -> bool {
     let is_lossless = |switch: &Switch| {
-        let fork = switch
-            .fork
-            .as_ref()
-            .filter(|fork| *fork.replid == *replid && switch.from_run_id.is_none());
+        let fork = switch.fork.as_ref().filter(|fork| *fork.replid == *replid && switch.from_run_id.is_none());
         fork.is_some_and(|fork| effective_fork(group, fork, None).as_ref() == Some(fork))
     };
-    group
-        .primary_lineage()
-        .is_some_and(|present| *present.replid == *replid)
-        || group.switches.iter().any(is_lossless)
+    group.primary_lineage().is_some_and(|present| *present.replid == *replid) || group.switches.iter().any(is_lossless)
 }
 
 /// Returns the report on writes that a replica may have and the primary lacks, unless the last report covers them. `streamed` is the
@@ -171,10 +153,7 @@ pub fn surplus_report(
     Some(LostWrites {
         instance: address,
         at: wall,
-        loss: WriteLoss::Unknown {
-            why: why.into(),
-            bytes_max: bytes,
-        },
+        loss: WriteLoss::Unknown { why: why.into(), bytes_max: bytes },
         saved: None,
         kept: None,
         switch,
@@ -194,9 +173,7 @@ fn is_covered(group: &Group, switch: Option<Revision>, last: Option<Revision>, b
     let is_of_former = |switch: &Switch| Some(switch.revision) == known.switch && switch.from == known.instance;
     match known.loss {
         // An old primary whose writes could not be paused may have accepted more than the report's upper bound.
-        WriteLoss::Unknown {
-            bytes_max: Some(max), ..
-        } if bytes > Some(max) => false,
+        WriteLoss::Unknown { bytes_max: Some(max), .. } if bytes > Some(max) => false,
         // The report counts from the fork, but a primary that has restarted since may lack earlier writes too.
         WriteLoss::Counted(_) if bytes.is_none() && switch.is_some() => false,
         _ => known.loss.is_possible() || group.switches.iter().any(is_of_former),
@@ -222,18 +199,13 @@ fn surplus_of_replica(
     let has_left_it = |switch: &&Switch| switch.fork.as_ref().is_some_and(|fork| fork.replid == end.replid);
     let switch = group.switches.iter().rev().find(has_left_it);
     // Ignore the primary's INFO if it is from before the promotion.
-    let seen = primary
-        .and_then(InstanceInfo::position)
-        .filter(|at| at.replid == present.replid);
+    let seen = primary.and_then(InstanceInfo::position).filter(|at| at.replid == present.replid);
     let recorded = || Some(effective_fork(group, switch?.fork.as_ref()?, primary)?.position());
     let timelines = Timelines::of(group, primary.into_iter().chain([own]));
-    let bytes = seen
-        .into_iter()
-        .chain(recorded())
-        .find_map(|kept| match timelines.compare(&end, &kept) {
-            Relation::Related { own, .. } => Some(own),
-            Relation::Unknown => None,
-        });
+    let bytes = seen.into_iter().chain(recorded()).find_map(|kept| match timelines.compare(&end, &kept) {
+        Relation::Related { own, .. } => Some(own),
+        Relation::Unknown => None,
+    });
     // Servers without run ids never show forks, so a missing fork is no sign of lost writes there.
     let may_have_some = own.run_id.is_real();
     // Tolerate only one PING: no write is that short, but many are as long as two or three PINGs.
@@ -251,16 +223,8 @@ mod tests {
     use super::*;
 
     fn primary(replid: &str, replid2: Option<&str>, second_offset: u64) -> InstanceInfo {
-        let lineage = Lineage {
-            replid: replid.into(),
-            replid2: replid2.map(Into::into),
-        };
-        InstanceInfo {
-            lineage: Some(lineage),
-            second_offset,
-            uptime_s: 5_000,
-            ..healthy_info("a", Role::Primary)
-        }
+        let lineage = Lineage { replid: replid.into(), replid2: replid2.map(Into::into) };
+        InstanceInfo { lineage: Some(lineage), second_offset, uptime_s: 5_000, ..healthy_info("a", Role::Primary) }
     }
 
     fn switched(revision: Revision, fork: Option<(&str, u64)>) -> Switch {
@@ -275,10 +239,7 @@ mod tests {
             from_run_id: Some(RunId::new("a")),
             to_run_id: None,
             to_replid: None,
-            fork: fork.map(|(replid, first)| Fork {
-                replid: replid.into(),
-                first,
-            }),
+            fork: fork.map(|(replid, first)| Fork { replid: replid.into(), first }),
         }
     }
 
@@ -289,10 +250,7 @@ mod tests {
     ) -> (Result<(String, u64), &'static str>, Option<Revision>) {
         let group = Group { switches, ..group() };
         let found = diverged_writes(&group, ADDRESSES[0], own, Some(of_primary), Timestamp(10_001_000));
-        (
-            found.from.map(|fork| (fork.replid.to_string(), fork.first)),
-            found.switch,
-        )
+        (found.from.map(|fork| (fork.replid.to_string(), fork.first)), found.switch)
     }
 
     #[test]
@@ -304,19 +262,12 @@ mod tests {
         let third = primary("third", Some("second"), 400);
         assert_eq!(own(switches, &former, &third), (at(101), Some(5)));
         let second = primary("second", Some("first"), 101);
-        assert_eq!(
-            own(vec![switched(5, None)], &former, &second),
-            (at(101), Some(5)),
-            "not on record"
-        );
+        assert_eq!(own(vec![switched(5, None)], &former, &second), (at(101), Some(5)), "not on record");
     }
 
     #[test]
     fn a_primary_that_restarted_with_less_moves_the_fork_back_or_hides_it() {
-        let fork = Fork {
-            replid: "first".into(),
-            first: 101,
-        };
+        let fork = Fork { replid: "first".into(), first: 101 };
         let first_after = |histories: &[&str], mut seen: InstanceInfo| {
             let mut group = group();
             group.switches = vec![switched(5, Some(("first", 101)))];
@@ -327,18 +278,10 @@ mod tests {
         };
         let first = |seen| first_after(&["first"], seen);
         assert_eq!(first(primary("second", Some("first"), 101)), Some(101));
-        assert_eq!(
-            first(primary("third", Some("second"), 400)),
-            Some(101),
-            "a second switch, or a later snapshot"
-        );
+        assert_eq!(first(primary("third", Some("second"), 400)), Some(101), "a second switch, or a later snapshot");
         let copy_of_restarted = primary("third", Some("restarted"), 400);
         assert_eq!(first_after(&["first", "second"], copy_of_restarted), None);
-        assert_eq!(
-            first(primary("restarted", Some("first"), 61)),
-            Some(61),
-            "an older snapshot"
-        );
+        assert_eq!(first(primary("restarted", Some("first"), 61)), Some(61), "an older snapshot");
         assert_eq!(first(primary("restarted", None, 0)), None, "an append-only file");
     }
 
@@ -349,10 +292,7 @@ mod tests {
         group.switches = vec![switched(5, Some(("first", 101)))];
         group.histories = vec!["first".into(), "restarted".into()];
         group.members.get_mut(&group.primary).unwrap().lineage = promoted.lineage.clone();
-        let by_hand = Fork {
-            replid: "restarted".into(),
-            first: 40,
-        };
+        let by_hand = Fork { replid: "restarted".into(), first: 40 };
         for seen in [promoted, primary("first", None, 0)] {
             assert_eq!(effective_fork(&group, &by_hand, Some(&seen)), None);
         }
@@ -377,12 +317,7 @@ mod tests {
             let mut second = primary("second", Some("first"), 101);
             second.primary_offset = 500;
             let mut group = Group { switches, ..group() };
-            group
-                .members
-                .get_mut(&group.primary)
-                .unwrap()
-                .lineage
-                .clone_from(&second.lineage);
+            group.members.get_mut(&group.primary).unwrap().lineage.clone_from(&second.lineage);
             surplus_of_replica(&group, &replica, Some(&second))
         };
         let switch = || vec![switched(5, Some(("first", 101)))];
@@ -433,10 +368,7 @@ mod tests {
     #[test]
     fn a_restarted_primary_has_lost_its_history() {
         let second = primary("second", Some("first"), 101);
-        let restarted = InstanceInfo {
-            run_id: RunId::new("restarted"),
-            ..primary("fresh", Some("first"), 150)
-        };
+        let restarted = InstanceInfo { run_id: RunId::new("restarted"), ..primary("fresh", Some("first"), 150) };
         let switches = || vec![switched(5, Some(("first", 101)))];
         assert_eq!(own(switches(), &restarted, &second), (Err("it was restarted"), Some(5)));
         let other = primary("fresh", None, 0);

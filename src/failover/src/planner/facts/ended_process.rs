@@ -20,11 +20,7 @@ pub(crate) fn observe(facts: &Facts<'_>) -> Option<Box<EndedPrimary>> {
     let address = facts.group.primary;
     let mut ended = match &facts.state.ended_primary {
         Some(known) if known.address == address => known.clone(),
-        _ => Box::new(EndedPrimary {
-            address,
-            since: facts.now,
-            absent: BTreeSet::new(),
-        }),
+        _ => Box::new(EndedPrimary { address, since: facts.now, absent: BTreeSet::new() }),
     };
     for (replica, _) in facts.group.replicas() {
         if was_unresponsive(facts, *replica, ended.since) || has_dead_link(facts, *replica, ended.since) {
@@ -61,11 +57,7 @@ fn has_dead_link(facts: &Facts<'_>, replica: Address, ended_at: Instant) -> bool
 /// Returns a replica that answers, and still has a link to the primary.
 pub(crate) fn linked_replica(facts: &Facts<'_>) -> Option<Address> {
     let mut replicas = facts.unquarantined().filter(|address| *address != facts.group.primary);
-    replicas.find(|address| {
-        facts
-            .answer(*address)
-            .is_some_and(|info| is_linked_to_primary(facts, &info))
-    })
+    replicas.find(|address| facts.answer(*address).is_some_and(|info| is_linked_to_primary(facts, &info)))
 }
 
 /// A link to another replica or to a keeper outlives the primary, so it does not count.

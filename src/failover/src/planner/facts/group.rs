@@ -77,9 +77,7 @@ impl<'a> Facts<'a> {
     /// Returns the members that are not quarantined.
     pub(crate) fn unquarantined(&self) -> impl Iterator<Item = Address> + use<'a> {
         let members = self.group.members.iter();
-        members
-            .filter(|(_, member)| member.quarantine.is_none())
-            .map(|(address, _)| *address)
+        members.filter(|(_, member)| member.quarantine.is_none()).map(|(address, _)| *address)
     }
 
     /// Returns the latest INFO of an instance that answers and is not loading.
@@ -109,9 +107,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn is_read_since_last_switch(&self, member: &MemberFacts<'_>) -> bool {
-        self.state
-            .switch_known
-            .is_none_or(|(_, switched_at)| member.read_at >= switched_at)
+        self.state.switch_known.is_none_or(|(_, switched_at)| member.read_at >= switched_at)
     }
 
     /// Whether a member is a master that serves, as its recorded process.
@@ -123,9 +119,7 @@ impl<'a> Facts<'a> {
     /// Returns a member's recorded run id, unless a different one was observed or the member is quarantined.
     pub(crate) fn recorded_process(&self, address: Address) -> Option<RunId> {
         let record = self.group.members.get(&address)?;
-        let is_other = self
-            .member(address)
-            .is_some_and(|member| member.process == Process::Restarted);
+        let is_other = self.member(address).is_some_and(|member| member.process == Process::Restarted);
         if is_other || record.quarantine.is_some() {
             return None;
         }
@@ -176,8 +170,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn sees_up(&self, address: Address) -> bool {
-        self.sighting(address)
-            .is_some_and(|sighting| sighting.verdict == cfgserver_model::Verdict::Up)
+        self.sighting(address).is_some_and(|sighting| sighting.verdict == cfgserver_model::Verdict::Up)
     }
 
     /// Whether the instance responds to commands, even if its verdict is Down.
@@ -191,8 +184,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn sees_down(&self, address: Address) -> bool {
-        self.sighting(address)
-            .is_some_and(|sighting| sighting.verdict.is_down())
+        self.sighting(address).is_some_and(|sighting| sighting.verdict.is_down())
     }
 
     /// Returns the recent failed promotion that temporarily excludes this process as a candidate.
@@ -204,8 +196,7 @@ impl<'a> Facts<'a> {
     /// Whether the probe is connected, which implies that the process of the last INFO is still
     /// running.
     pub(crate) fn is_connected(&self, address: Address) -> bool {
-        self.sighting(address)
-            .is_some_and(|sighting| sighting.link == LinkState::Connected)
+        self.sighting(address).is_some_and(|sighting| sighting.link == LinkState::Connected)
     }
 
     /// Returns an instance's latest INFO and when it was read.
@@ -215,8 +206,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the folder of the process in `info`.
     pub(crate) fn dir(&self, address: Address, info: &InstanceInfo) -> &'a DataDir {
-        self.sighting(address)
-            .map_or(&DataDir::Unknown, |seen| seen.dir_of(info))
+        self.sighting(address).map_or(&DataDir::Unknown, |seen| seen.dir_of(info))
     }
 
     /// Converts a time of the log to this node's clock.

@@ -131,9 +131,7 @@ pub(crate) struct FormerStream {
 impl FormerStream {
     pub(crate) fn of(group: &Group, info: &InstanceInfo) -> Option<Self> {
         let own = &info.lineage.as_ref()?.replid;
-        let is_parent = group
-            .primary_lineage()
-            .is_some_and(|ids| ids.replid2.as_ref() == Some(own));
+        let is_parent = group.primary_lineage().is_some_and(|ids| ids.replid2.as_ref() == Some(own));
         let is_listed = group.histories.contains(own);
         (is_parent || is_listed).then_some(Self { is_parent, is_listed })
     }
@@ -253,30 +251,17 @@ mod tests {
     use super::*;
 
     fn ids(replid: &str, replid2: Option<&str>) -> Option<Lineage> {
-        Some(Lineage {
-            replid: replid.into(),
-            replid2: replid2.map(Into::into),
-        })
+        Some(Lineage { replid: replid.into(), replid2: replid2.map(Into::into) })
     }
 
     #[test]
     fn the_closest_record_of_an_id_classifies_an_instance() {
-        let recorded = |run_id, lineage| Member {
-            lineage,
-            ..member(run_id)
-        };
+        let recorded = |run_id, lineage| Member { lineage, ..member(run_id) };
         let history = |own: &str, lineage| {
             let (mut group, record) = (group(), recorded("b", ids(own, None)));
             group.histories = vec!["first".into(), "second".into()];
             group.members.insert(ADDRESSES[2], recorded("c", ids("peer", None)));
-            History::of(
-                &group,
-                &record,
-                &InstanceInfo {
-                    lineage,
-                    ..healthy_info("b", Role::Replica)
-                },
-            )
+            History::of(&group, &record, &InstanceInfo { lineage, ..healthy_info("b", Role::Replica) })
         };
         assert_eq!(history("data", ids("data", None)), History::Current);
         assert_eq!(history("data", ids("promoted", Some("data"))), History::Adjacent);

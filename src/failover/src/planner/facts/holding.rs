@@ -68,11 +68,8 @@ fn has_all_written(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
     let Some(primary) = facts.primary() else {
         return false;
     };
-    let is_same_stream = if replica.has_ids() {
-        replica.to_primary.is_related()
-    } else {
-        replica.info.primary == Some(primary.address)
-    };
+    let is_same_stream =
+        if replica.has_ids() { replica.to_primary.is_related() } else { replica.info.primary == Some(primary.address) };
     if !is_same_stream || primary.link != Link::Master || facts.state.emptied_at().is_some() {
         return false;
     }
@@ -145,22 +142,13 @@ mod tests {
 
     #[test]
     fn a_master_without_replication_ids_is_not_suspected_of_other_data() {
-        let record = Member {
-            lineage: None,
-            ..member("b")
-        };
+        let record = Member { lineage: None, ..member("b") };
         let mut group = group();
         group.members.values_mut().for_each(|primary| primary.lineage = None);
         let mut info = healthy_info("b", Role::Primary);
         (info.lineage, info.primary_offset) = (None, 0);
 
-        let (input, memory) = (
-            PlannerInput {
-                group: &group,
-                ..scene()
-            },
-            PlannerState::default(),
-        );
+        let (input, memory) = (PlannerInput { group: &group, ..scene() }, PlannerState::default());
         let facts = Facts::new(&input, &memory, Instant(0));
         let restarted = classified(&facts, ADDRESSES[1], &record, &info);
         assert_eq!(Holding::of(&facts, &restarted), Holding::Whole);

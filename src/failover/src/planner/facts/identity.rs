@@ -49,17 +49,10 @@ pub(crate) fn identify(
         return unrelated(&format!("{} '{other}'", Quarantine::DATA_OF_GROUP));
     }
     // Quarantine cannot protect the group from a process at the primary's address: replicas resync from it anyway.
-    if address == group.primary
-        || info
-            .primary
-            .is_some_and(|source| is_source_of(group, elsewhere, source))
-    {
+    if address == group.primary || info.primary.is_some_and(|source| is_source_of(group, elsewhere, source)) {
         return Identity::Member;
     }
-    match (
-        foreign_data(group, (address, member), info, dir),
-        foreign_link(group, elsewhere, (address, member), info),
-    ) {
+    match (foreign_data(group, (address, member), info, dir), foreign_link(group, elsewhere, (address, member), info)) {
         (Some(why), _) if !group.unproven => unrelated(why),
         (_, Some(why)) => unrelated(&why),
         (Some(_), None) => Identity::Undecided,
@@ -161,11 +154,7 @@ pub(crate) fn claimed_elsewhere(
 fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
     let (to, port) = (group.primary.ip, group.primary.port);
     let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
-    format!(
-        "{why}; if it belongs to {}, this deletes its keys and adds it: {command}",
-        group.name
-    )
-    .into()
+    format!("{why}; if it belongs to {}, this deletes its keys and adds it: {command}", group.name).into()
 }
 
 /// Whether the process is unknown in a group with `identity strict`. The first process at the address that MONITOR

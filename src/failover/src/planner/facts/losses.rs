@@ -16,11 +16,7 @@ pub(crate) fn switch_with_lost_writes<'a>(facts: &Facts<'a>, member: &MemberFact
     }
     let switch = facts.group.switches_from(member.address).next_back()?;
     let fork = switch.fork.as_ref()?.position();
-    let last = facts
-        .sighting(member.address)?
-        .offset_history
-        .key_counts(&fork.replid)
-        .last()?;
+    let last = facts.sighting(member.address)?.offset_history.key_counts(&fork.replid).last()?;
     let is_its_process = switch.from_run_id == member.record.run_id;
     (is_its_process && has_writes_between(fork.offset, last.offset)).then_some(switch)
 }
@@ -44,18 +40,12 @@ pub fn is_proven_lossless(
         return false;
     };
     // A failover comes before down-after only if a replica was connected to the end.
-    let was_early = record
-        .outage_ms
-        .is_some_and(|ms| ms < group.config.effective_down_after_ms());
+    let was_early = record.outage_ms.is_some_and(|ms| ms < group.config.effective_down_after_ms());
     if !switch.automatic || !was_early || record.lost.is_some() {
         return false;
     }
     let end = fork.position();
-    let sampled = former
-        .offset_history
-        .key_counts(&end.replid)
-        .last()
-        .map(|sample| sample.offset);
+    let sampled = former.offset_history.key_counts(&end.replid).last().map(|sample| sample.offset);
     let saved = restarted
         .and_then(InstanceInfo::fork_position)
         .filter(|saved| saved.replid == end.replid)
@@ -67,9 +57,7 @@ pub fn is_proven_lossless(
         return false;
     }
     // The later of the two must not be past the fork, nor before any write.
-    sampled
-        .max(saved)
-        .is_some_and(|known| known <= end.offset && end.offset - known <= PING_BYTES)
+    sampled.max(saved).is_some_and(|known| known <= end.offset && end.offset - known <= PING_BYTES)
 }
 
 /// Whether the primary has started with less than it was last seen to have.

@@ -58,9 +58,7 @@ fn not_in_sync_since(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Instant {
     match replica.info.primary_link_down_ms {
         Some(ms) if replica.link != Link::Master => replica.read_at.minus(ms),
         _ => {
-            let role_since = facts
-                .sighting(replica.address)
-                .map_or(facts.now, |seen| seen.role_since);
+            let role_since = facts.sighting(replica.address).map_or(facts.now, |seen| seen.role_since);
             // A former primary was in sync until the switch, although it has had its role for longer.
             let switched_at = facts.group.last_promotion().map(|last| facts.instant_of(last.at));
             role_since.max(switched_at.unwrap_or_default())

@@ -143,10 +143,7 @@ impl<'a> MemberFacts<'a> {
         let info = &*self.info;
         let has_synced = self.link.has_replicated() && !self.has_lost_its_place() && !info.loading;
         let suspect = around.primary.as_ref().filter(|_| around.primary_is_suspect);
-        let mut suspect_ids = suspect
-            .iter()
-            .flat_map(|primary| &primary.lineage)
-            .flat_map(Lineage::ids);
+        let mut suspect_ids = suspect.iter().flat_map(|primary| &primary.lineage).flat_map(Lineage::ids);
         if has_synced && self.history == History::Current && !info.sync_in_progress {
             Origin::FullCopy
         } else if in_sync(around.input.group, info) {
@@ -178,10 +175,7 @@ impl<'a> MemberFacts<'a> {
     fn has_copied_primary(&self, around: &Surroundings<'_>) -> bool {
         let group = around.input.group;
         // If the primary is a replica itself, or during a failover, the data may come from another source.
-        let is_master = around
-            .primary
-            .as_ref()
-            .is_none_or(|primary| primary.role == Role::Primary);
+        let is_master = around.primary.as_ref().is_none_or(|primary| primary.role == Role::Primary);
         if self.info.primary != Some(group.primary) || !is_master || group.failover.is_some() {
             return false;
         }

@@ -30,10 +30,7 @@ pub fn missing_keys(
     info: &InstanceInfo,
 ) -> Option<MissingKeys> {
     let replid = &info.lineage.as_ref()?.replid;
-    let counts = |address: &Address| {
-        seen.get(address)
-            .map_or(&[][..], |seen| seen.offset_history.key_counts(replid))
-    };
+    let counts = |address: &Address| seen.get(address).map_or(&[][..], |seen| seen.offset_history.key_counts(replid));
     let now = KeyCount::of(info)?;
     let own = counts(&address);
     match counts(&group.primary) {
@@ -79,13 +76,8 @@ pub(crate) fn are_deleted_later(facts: &Facts<'_>, replica: &MemberFacts<'_>, le
         None => other.primary == own.primary,
     };
     facts.input.sightings.iter().any(|(address, seen)| {
-        let latest = facts
-            .info(*address)
-            .filter(|(info, _)| !info.loading && has_same_stream(info));
-        let mut counts = own
-            .lineage
-            .iter()
-            .flat_map(|ids| seen.offset_history.key_counts(&ids.replid));
+        let latest = facts.info(*address).filter(|(info, _)| !info.loading && has_same_stream(info));
+        let mut counts = own.lineage.iter().flat_map(|ids| seen.offset_history.key_counts(&ids.replid));
         latest.is_some_and(|(info, _)| is_later(info.keys, info.data_offset()))
             || counts.any(|count| is_later(count.keys, count.offset))
     })
@@ -127,12 +119,7 @@ mod tests {
     use super::*;
 
     fn at(offset: u64, keys: u64) -> KeyCount {
-        KeyCount {
-            offset,
-            keys,
-            volatile_keys: 0,
-            evicted_keys: 0,
-        }
+        KeyCount { offset, keys, volatile_keys: 0, evicted_keys: 0 }
     }
 
     fn missing(own: &[KeyCount], wanted: &[KeyCount]) -> Option<u64> {
@@ -146,11 +133,7 @@ mod tests {
         assert_eq!(missing(&[at(1_000, 1_400)], &primary), Some(8_600));
         assert_eq!(missing(&[at(1_000, 9_950)], &primary), None, "nearly all");
         assert_eq!(missing(&[at(1_014, 0)], &primary), Some(10_000), "emptied by hand");
-        assert_eq!(
-            missing(&[at(1_000, 10_000), at(1_500, 0)], &primary),
-            None,
-            "clients may have deleted them since"
-        );
+        assert_eq!(missing(&[at(1_000, 10_000), at(1_500, 0)], &primary), None, "clients may have deleted them since");
         let pinged = [at(1_000, 10_000), at(1_014 + 28, 0)];
         assert_eq!(missing(&pinged, &primary), Some(10_000), "only PINGs came since");
         assert_eq!(
@@ -158,24 +141,13 @@ mod tests {
             Some(8_600),
             "the last place that both had"
         );
-        assert_eq!(
-            missing(&[at(1_000, 1_400), at(1_100, 10_001)], &primary),
-            None,
-            "it has copied all since"
-        );
-        assert_eq!(
-            missing(&[at(1_000, 1)], &[at(13_000, 1_000)]),
-            None,
-            "so many were written since"
-        );
+        assert_eq!(missing(&[at(1_000, 1_400), at(1_100, 10_001)], &primary), None, "it has copied all since");
+        assert_eq!(missing(&[at(1_000, 1)], &[at(13_000, 1_000)]), None, "so many were written since");
     }
 
     #[test]
     fn expired_keys_are_not_missing() {
-        let volatile = |keys| KeyCount {
-            volatile_keys: keys,
-            ..at(1_000, keys)
-        };
+        let volatile = |keys| KeyCount { volatile_keys: keys, ..at(1_000, keys) };
         assert_eq!(missing(&[volatile(8_000)], &[volatile(10_000)]), None);
         assert_eq!(missing(&[volatile(7_000)], &[volatile(10_000)]), Some(3_000));
     }
@@ -186,10 +158,7 @@ mod tests {
         let busy = [at(0, 10_000), at(1_000_000, 10_000), at(2_000_000, 10_000)];
         let earlier = at(500_000, 1_500);
         assert_eq!(missing(&[earlier, at(1_500_000, 1_400)], &busy), None);
-        let evicting = |keys| KeyCount {
-            evicted_keys: 700,
-            ..at(1_500_000, keys)
-        };
+        let evicting = |keys| KeyCount { evicted_keys: 700, ..at(1_500_000, keys) };
         assert_eq!(missing(&[earlier, evicting(1_400)], &busy), Some(8_600));
         assert_eq!(missing(&[earlier, evicting(9_950)], &busy), None);
     }

@@ -35,14 +35,8 @@ pub(crate) fn fresh_lookup<'a>(facts: &Facts<'a>, host: impl Into<Host>, port: u
 
 /// Whether a member may be about to move: a new process has its address, and its name is being looked up or leads to another one.
 pub(crate) fn may_have_moved(facts: &Facts<'_>, address: Address) -> bool {
-    let lookup = facts
-        .group
-        .hosts
-        .get(&address)
-        .and_then(|host| fresh_lookup(facts, host, address.port));
-    let found = lookup
-        .filter(|lookup| !lookup.leads_to(address))
-        .and_then(|lookup| lookup.found.as_ref());
+    let lookup = facts.group.hosts.get(&address).and_then(|host| fresh_lookup(facts, host, address.port));
+    let found = lookup.filter(|lookup| !lookup.leads_to(address)).and_then(|lookup| lookup.found.as_ref());
     let is_elsewhere = found.is_some_and(|found| found.instance.is_some());
     is_elsewhere || is_looking_up(facts, address)
 }
@@ -82,9 +76,5 @@ pub(crate) fn is_part_of_replication(facts: &Facts<'_>, member: &MemberFacts<'_>
         let is_in_sync = replica.link == Link::Up && Kinship::between(&replica.info, &member.info) == Kinship::Same;
         is_in_sync && replica.process != Process::Restarted && replica.info.primary == Some(member.address)
     };
-    member
-        .info
-        .primary
-        .is_some_and(|source| facts.group.has_address(source))
-        || facts.replicas().any(is_its_replica)
+    member.info.primary.is_some_and(|source| facts.group.has_address(source)) || facts.replicas().any(is_its_replica)
 }

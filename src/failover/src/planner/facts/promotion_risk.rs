@@ -88,10 +88,7 @@ pub(crate) fn is_full(memory: MemorySizes) -> bool {
 pub(crate) fn too_little_memory(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<TooLittleMemory> {
     let memory = replica.memory;
     let evicts = memory.evicts && memory.limit > 0 && replica.keys > 0;
-    let over = memory
-        .used
-        .saturating_sub(memory.uncounted)
-        .saturating_sub(memory.limit);
+    let over = memory.used.saturating_sub(memory.uncounted).saturating_sub(memory.limit);
     // A primary that evicts is always full, and its replicas use slightly more or less memory, so allow a margin.
     let tolerated = match primary.map(|primary| primary.memory) {
         Some(its) if its.limit > 0 && its.limit <= memory.limit => return None,
@@ -100,10 +97,7 @@ pub(crate) fn too_little_memory(replica: &InstanceInfo, primary: Option<&Instanc
         // Without the primary's INFO, only a large excess shows that the primary had a higher limit than the replica.
         None => memory.limit / ORDINARY_PART,
     };
-    (evicts && over > tolerated).then_some(TooLittleMemory {
-        limit: memory.limit,
-        keys: replica.keys,
-    })
+    (evicts && over > tolerated).then_some(TooLittleMemory { limit: memory.limit, keys: replica.keys })
 }
 
 /// Returns a risk that the replica has and the current primary, if known, does not.
@@ -146,11 +140,7 @@ mod tests {
     fn a_replica_is_hindered_by_what_the_primary_does_not_have() {
         let with = |role, limit, used, snapshot_failed| {
             let mut info = healthy_info("a", role);
-            info.memory = MemorySizes {
-                used,
-                limit,
-                ..MemorySizes::default()
-            };
+            info.memory = MemorySizes { used, limit, ..MemorySizes::default() };
             info.snapshot_failed = snapshot_failed;
             info
         };
@@ -158,19 +148,12 @@ mod tests {
         let memory = Some(PromotionRisk::Memory { used: 98, limit: 100 });
         assert_eq!(promotion_risk(&small, None), memory);
         for (limit, expected) in [(0, memory), (200, memory), (100, None), (50, None)] {
-            assert_eq!(
-                promotion_risk(&small, Some(&with(Role::Primary, limit, 98, false))),
-                expected,
-                "{limit}"
-            );
+            assert_eq!(promotion_risk(&small, Some(&with(Role::Primary, limit, 98, false))), expected, "{limit}");
         }
         assert_eq!(promotion_risk(&with(Role::Replica, 100, 90, false), None), None);
         let unsaved = with(Role::Replica, 0, 98, true);
         let primary = |snapshot_failed| with(Role::Primary, 0, 98, snapshot_failed);
-        assert_eq!(
-            promotion_risk(&unsaved, Some(&primary(false))),
-            Some(PromotionRisk::SnapshotFailed)
-        );
+        assert_eq!(promotion_risk(&unsaved, Some(&primary(false))), Some(PromotionRisk::SnapshotFailed));
         assert_eq!(promotion_risk(&unsaved, Some(&primary(true))), None);
     }
 

@@ -18,10 +18,7 @@ pub fn stranded_replica(
         let is_ours = member.has_current_data() && member.quarantine.is_none();
         address != candidate && is_ours && stays(address)
     };
-    let mut copies = group
-        .members
-        .iter()
-        .filter(|(address, member)| is_copy(**address, member));
+    let mut copies = group.members.iter().filter(|(address, member)| is_copy(**address, member));
     copies.find_map(|(address, _)| {
         let its = release(*address)?;
         let follows = present.is_none_or(|present| its.can_replicate_from(present));

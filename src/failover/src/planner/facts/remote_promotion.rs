@@ -107,22 +107,14 @@ mod tests {
         assert!(!is_left_alone("nj", restarted));
         // The backup predates two switches: the one that promoted this instance, and the one that replaced it.
         let mut since = group.clone();
-        since.members.get_mut(&ADDRESSES[0]).unwrap().lineage = Some(Lineage {
-            replid: "newest".into(),
-            replid2: Some("new".into()),
-        });
+        since.members.get_mut(&ADDRESSES[0]).unwrap().lineage =
+            Some(Lineage { replid: "newest".into(), replid2: Some("new".into()) });
         for promoted in [false, true] {
             since.members.get_mut(&ADDRESSES[1]).unwrap().promoted = promoted;
             let mut replaced = healthy_info("b", Role::Primary);
             let lineage = replaced.lineage.as_mut().unwrap();
             (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
-            assert!(!is_promoted_in_remote_region(
-                &since,
-                &Regions("nj"),
-                ADDRESSES[1],
-                &replaced,
-                NOW
-            ));
+            assert!(!is_promoted_in_remote_region(&since, &Regions("nj"), ADDRESSES[1], &replaced, NOW));
         }
         let former = |info: &mut InstanceInfo| info.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(!is_left_alone("nj", former));
@@ -149,12 +141,7 @@ mod tests {
         let mut group = group();
         let replica = member("b");
         group.members.insert(ADDRESSES[1], replica.clone());
-        let fresh = |replid: &str| {
-            Some(Lineage {
-                replid: replid.into(),
-                replid2: None,
-            })
-        };
+        let fresh = |replid: &str| Some(Lineage { replid: replid.into(), replid2: None });
         group.members.get_mut(&ADDRESSES[0]).unwrap().lineage = fresh("of the restarted primary");
         let mut promoted = healthy_info("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
@@ -163,11 +150,7 @@ mod tests {
             is_promoted_in_remote_region(group, &Regions("nj"), ADDRESSES[1], info, NOW)
         };
         assert!(is_left_alone(&group, &promoted));
-        let recorded = Member {
-            promoted: true,
-            lineage: promoted.lineage.clone(),
-            ..replica
-        };
+        let recorded = Member { promoted: true, lineage: promoted.lineage.clone(), ..replica };
         group.members.insert(ADDRESSES[1], recorded);
         let mut restarted = promoted.clone();
         restarted.run_id = cfgserver_model::RunId::new("restarted");

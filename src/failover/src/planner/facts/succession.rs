@@ -52,20 +52,14 @@ pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>)
 }
 
 fn info_if_up(sighting: &Sighting) -> Option<&InstanceInfo> {
-    sighting
-        .last_info
-        .as_deref()
-        .filter(|_| sighting.verdict == Verdict::Up)
+    sighting.last_info.as_deref().filter(|_| sighting.verdict == Verdict::Up)
 }
 
 /// Returns the present primary of a group that [has had a switch](shows_replaced_primary), if a node's own probes prove it: a process
 /// that was the primary, or was promoted, and has no such rival. One that has only started as a master proves nothing.
 pub fn proven_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Address> {
     let mut masters = Vec::new();
-    for (address, member) in group
-        .members
-        .iter()
-        .filter(|(_, member)| !member.promoted && member.quarantine.is_none())
+    for (address, member) in group.members.iter().filter(|(_, member)| !member.promoted && member.quarantine.is_none())
     {
         let Some(sighting) = seen.get(address) else { continue };
         let Some(info) = sighting.last_info.as_deref().filter(|info| info.role == Role::Primary) else {
@@ -87,15 +81,11 @@ pub fn proven_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Opti
     let Some((standing, best)) = masters.pop() else {
         // The switch was undone if even the successor replicates from the recorded primary again.
         let follows = |info: &InstanceInfo| info.is_streaming() && group.replicates_from_primary(info);
-        let is_undone = group
-            .replicas()
-            .all(|(address, _)| seen.get(address).and_then(info_if_up).is_some_and(follows));
+        let is_undone =
+            group.replicas().all(|(address, _)| seen.get(address).and_then(info_if_up).is_some_and(follows));
         return is_undone.then_some(group.primary);
     };
-    masters
-        .last()
-        .is_none_or(|(rival, _)| *rival < standing)
-        .then_some(best)
+    masters.last().is_none_or(|(rival, _)| *rival < standing).then_some(best)
 }
 
 /// Whether a master has replaced the primary and continues its history. A manually detached replica
@@ -111,18 +101,11 @@ pub(crate) fn has_replaced(
     if !is_master || is_detached || record.promoted || record.quarantine.is_some() {
         return false;
     }
-    let Some(Lineage {
-        replid,
-        replid2: Some(left),
-    }) = &info.lineage
-    else {
+    let Some(Lineage { replid, replid2: Some(left) }) = &info.lineage else {
         return false;
     };
     let is_left = |ids: &Lineage| ids.replid == *left;
-    if primary
-        .and_then(|primary| primary.lineage.as_ref())
-        .is_some_and(is_left)
-    {
+    if primary.and_then(|primary| primary.lineage.as_ref()).is_some_and(is_left) {
         return true;
     }
     // The recorded process can have left a timeline only by promotion, so recorded ids count even if the primary has
@@ -192,14 +175,7 @@ mod tests {
     fn a_replica_that_restarted_as_a_master_is_not_proven_although_its_process_is_on_record() {
         let proven = |old: Option<StaleReason>, streamed: Option<&str>| {
             let mut group = group();
-            group.members.insert(
-                ADDRESSES[1],
-                Member {
-                    old,
-                    synced: true,
-                    ..member("b")
-                },
-            );
+            group.members.insert(ADDRESSES[1], Member { old, synced: true, ..member("b") });
             let mut sighting = Sighting {
                 verdict: Verdict::Up,
                 last_info: Some(Arc::new(healthy_info("b", Role::Primary))),

@@ -46,18 +46,11 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
     let Some(info) = seen.get(&address).and_then(|sighting| sighting.last_info.as_deref()) else {
         return false;
     };
-    let primary = seen
-        .get(&group.primary)
-        .filter(|primary| primary.verdict == Verdict::Up);
+    let primary = seen.get(&group.primary).filter(|primary| primary.verdict == Verdict::Up);
     let primary = primary.and_then(|primary| primary.last_info.as_deref());
     let primary = primary.filter(|primary| primary.role == Role::Primary && !primary.loading);
-    let is_trusted = group
-        .members
-        .get(&address)
-        .is_some_and(|member| member.quarantine.is_none());
-    let source = group
-        .upstream_replica(info)
-        .and_then(|source| seen.get(&source)?.last_info.as_deref());
+    let is_trusted = group.members.get(&address).is_some_and(|member| member.quarantine.is_none());
+    let source = group.upstream_replica(info).and_then(|source| seen.get(&source)?.last_info.as_deref());
     let gets_primarys_data = info.is_streaming() && source.is_none_or(|source| source.role == Role::Replica);
     let is_at_rest =
         group.failover.is_none() && group.outage.is_none() && !gets_primarys_data && !info.is_syncing_or_loading();
@@ -95,9 +88,7 @@ mod tests {
     #[test]
     fn only_the_recorded_process_as_a_master_may_be_copied() {
         assert!(may_be_copied(|_, _| {}));
-        assert!(!may_be_copied(
-            |primary, _| primary.run_id = cfgserver_model::RunId::new("other")
-        ));
+        assert!(!may_be_copied(|primary, _| primary.run_id = cfgserver_model::RunId::new("other")));
         assert!(!may_be_copied(|primary, _| primary.role = Role::Replica));
         assert!(!may_be_copied(|primary, _| primary.loading = true));
     }
@@ -111,10 +102,7 @@ mod tests {
         primary.keys = 0;
         primary.lineage.as_mut().unwrap().replid = "fresh".into();
         copier.keys = 0;
-        assert!(
-            is_safe_sync_source(&group, &primary, Some(&copier)),
-            "no instance has keys"
-        );
+        assert!(is_safe_sync_source(&group, &primary, Some(&copier)), "no instance has keys");
         copier.loading = true;
         assert!(!is_safe_sync_source(&group, &primary, Some(&copier)));
         primary.keys = 1;
@@ -123,20 +111,14 @@ mod tests {
 
     #[test]
     fn an_empty_primary_is_copied_only_by_replicas_whose_keys_it_deleted() {
-        assert!(
-            may_be_copied(|primary, _| primary.keys = 0),
-            "deleted: same stream, same offset"
-        );
+        assert!(may_be_copied(|primary, _| primary.keys = 0), "deleted: same stream, same offset");
         assert!(!may_be_copied(|primary, copier| {
             primary.keys = 0;
             copier.replica_offset = primary.primary_offset + 1;
         }));
         assert!(!may_be_copied(|primary, _| {
             primary.keys = 0;
-            primary.lineage = Some(Lineage {
-                replid: "fresh".into(),
-                replid2: None,
-            });
+            primary.lineage = Some(Lineage { replid: "fresh".into(), replid2: None });
         }));
         assert!(
             !may_be_copied(|primary, copier| {

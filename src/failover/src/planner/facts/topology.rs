@@ -45,8 +45,5 @@ pub(crate) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
 
 /// Whether a source has accepted a replica, and has yet to send it the data. Meanwhile the replica itself shows only that its link is down.
 pub(crate) fn is_waiting_for_copy(replica: Address, source: &InstanceInfo) -> bool {
-    source
-        .replicas
-        .iter()
-        .any(|line| line.address == replica && line.offset == 0)
+    source.replicas.iter().any(|line| line.address == replica && line.offset == 0)
 }

@@ -46,10 +46,7 @@ fn is_flushed(info: &InstanceInfo) -> bool {
 pub(crate) fn witness(facts: &Facts<'_>, record: &Durability, address: Address) -> Option<Witness> {
     let info = facts.answer(address)?;
     // A replica that was dropped from the confirmers can have confirmed writes only as its current process.
-    let is_recorded = record
-        .confirmers
-        .get(&address)
-        .is_none_or(|process| process.as_ref() == Some(&info.run_id));
+    let is_recorded = record.confirmers.get(&address).is_none_or(|process| process.as_ref() == Some(&info.run_id));
     let is_recorded = is_recorded || defects::is_on(Mutation::RestartedConfirmerVouches);
     if let Some(offset) = offset_in_stream(record, &info) {
         return Some(Witness {
@@ -74,11 +71,7 @@ pub(crate) fn witness(facts: &Facts<'_>, record: &Durability, address: Address) 
         (_, Some(progress)) | (Some(progress), None) => Some(progress),
         (None, None) => has_none.then_some(Progress::Nothing),
     };
-    Some(Witness {
-        progress,
-        before_resync: own.unwrap_or_default(),
-        vouches: is_recorded && !is_replaced,
-    })
+    Some(Witness { progress, before_resync: own.unwrap_or_default(), vouches: is_recorded && !is_replaced })
 }
 
 /// Returns the place of a position in the group's history.
@@ -92,13 +85,8 @@ fn place(facts: &Facts<'_>, record: &Durability, at: ReplicationPosition) -> Opt
     let is_last = present.is_some_and(|ids| ids.replid2.as_ref() == Some(&at.replid));
     // `histories` also lists the streams of restarted primaries, which may be newer than the record's: skip those.
     let mut earlier = histories.iter().take_while(|known| !is_present(known));
-    let stream = earlier
-        .position(|known| *known == at.replid)
-        .or(is_last.then_some(histories.len()))?;
-    Some(Progress::Earlier {
-        stream,
-        offset: at.offset,
-    })
+    let stream = earlier.position(|known| *known == at.replid).or(is_last.then_some(histories.len()))?;
+    Some(Progress::Earlier { stream, offset: at.offset })
 }
 
 /// Returns how far an instance has got in the group's history, if its data shows that.
@@ -107,28 +95,14 @@ pub(crate) fn progress_in_history(facts: &Facts<'_>, record: &Durability, info: 
     let own = info.position().filter(|_| !is_flushed(info))?;
     let parent = info.fork_position();
     // A repointed replica shows the new id at once, but below the fork its offset belongs to the parent's stream.
-    let mut forks = facts
-        .group
-        .switches
-        .iter()
-        .rev()
-        .filter_map(|switch| switch.fork.as_ref());
+    let mut forks = facts.group.switches.iter().rev().filter_map(|switch| switch.fork.as_ref());
     let fork = forks.find(|fork| parent.as_ref().is_some_and(|parent| parent.replid == fork.replid));
     let below_fork = fork
         .filter(|fork| own.offset < fork.first)
-        .map(|fork| ReplicationPosition {
-            offset: own.offset,
-            ..fork.position()
-        });
+        .map(|fork| ReplicationPosition { offset: own.offset, ..fork.position() });
     // The primary draws a new id when it saves its start fence, and may fail before that is on record. Offsets continue.
-    let continued = parent.map(|parent| ReplicationPosition {
-        offset: own.offset,
-        ..parent
-    });
-    below_fork
-        .and_then(place)
-        .or_else(|| place(own))
-        .or_else(|| place(continued?))
+    let continued = parent.map(|parent| ReplicationPosition { offset: own.offset, ..parent });
+    below_fork.and_then(place).or_else(|| place(own)).or_else(|| place(continued?))
 }
 
 /// Returns the instances whose acknowledgements may count for the primary: the confirmers, and any other replica that answers.
@@ -144,11 +118,5 @@ pub(crate) fn possible_confirmers(facts: &Facts<'_>, record: &Durability) -> BTr
     });
     let is_counted =
         |address: &&Address| !defects::is_on(Mutation::AbsentConfirmerIgnored) || facts.answer(**address).is_some();
-    record
-        .confirmers
-        .keys()
-        .filter(is_counted)
-        .chain(others.map(|(address, _)| address))
-        .copied()
-        .collect()
+    record.confirmers.keys().filter(is_counted).chain(others.map(|(address, _)| address)).copied().collect()
 }

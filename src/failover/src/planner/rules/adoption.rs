@@ -70,9 +70,7 @@ pub(crate) fn promoted_by_hand(facts: &Facts<'_>) -> Option<Address> {
     }
     let served_at = facts.sighting(group.primary)?.continuity.served_at;
     let is_promoted = |member: &&MemberFacts<'_>| {
-        let promoted_at = facts
-            .sighting(member.address)
-            .and_then(|seen| seen.continuity.promoted_at);
+        let promoted_at = facts.sighting(member.address).and_then(|seen| seen.continuity.promoted_at);
         // The promotion is not an operator's if it may be the delayed order of an aborted failover. A member in another
         // region is not adopted either, because failovers stay in their region.
         let given_up_at = group.given_up.get(&member.address);
@@ -91,9 +89,7 @@ pub(crate) fn only<'f, 'a: 'f>(mut members: impl Iterator<Item = &'f MemberFacts
 
 /// Whether the switch to a master can be committed now.
 pub(crate) fn may_adopt(facts: &Facts<'_>, master: Address) -> bool {
-    let is_identified = facts
-        .member(master)
-        .is_some_and(|member| !address_in_doubt(facts, member));
+    let is_identified = facts.member(master).is_some_and(|member| !address_in_doubt(facts, member));
     let is_disputed = needs_unanimity(facts.group) && common_source(facts) != Some(master);
     is_identified && !is_disputed && enough_reach(facts, master)
 }
@@ -105,10 +101,7 @@ fn is_synced_master(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
 /// Whether a quorum of nodes, this one included, reaches the new master.
 fn enough_reach(facts: &Facts<'_>, master: Address) -> bool {
     let tally = facts.input.tally;
-    let others = tally
-        .reachable
-        .iter()
-        .filter(|(node, reach)| **node != facts.input.node && reach.contains(&master));
+    let others = tally.reachable.iter().filter(|(node, reach)| **node != facts.input.node && reach.contains(&master));
     let quorum = facts.group.config.quorum.min(tally.electorate.max(1));
     others.count() + 1 >= quorum as usize
 }
@@ -150,20 +143,10 @@ mod tests {
             (ADDRESSES[1], seen("b", Role::Primary, Verdict::Up)),
         ]);
         let reach = [1, 2].map(|node| (node, BTreeSet::from([ADDRESSES[1]])));
-        let tally = Tally {
-            down: 2,
-            electorate: 3,
-            reachable: BTreeMap::from(reach),
-            ..Tally::default()
-        };
+        let tally = Tally { down: 2, electorate: 3, reachable: BTreeMap::from(reach), ..Tally::default() };
         let mut memory = PlannerState::new(NOW);
         memory.switch_known = switched_at.map(|at| (1, at));
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            tally: &tally,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, tally: &tally, ..scene() };
         made_by_others(&Facts::new(&input, &memory, NOW)).is_some()
     }
 
@@ -173,10 +156,7 @@ mod tests {
     #[test]
     fn a_switch_is_adopted_if_this_node_sees_the_outage_and_by_newer_info_than_the_last_switch() {
         assert!(adopts(DOWN, None));
-        assert!(
-            !adopts(Verdict::Up, None),
-            "other nodes see the primary down, this one does not"
-        );
+        assert!(!adopts(Verdict::Up, None), "other nodes see the primary down, this one does not");
         assert!(adopts(DOWN, Some(NOW)));
         assert!(!adopts(DOWN, Some(NOW.plus(1))), "INFO from before the last switch");
     }

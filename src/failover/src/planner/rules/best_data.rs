@@ -40,18 +40,11 @@ struct Preference {
 /// 3. the former primary, if it has an append-only file;
 /// 4. the member that shows the highest offset; then one with keys; then an empty one.
 pub(crate) fn best_data(facts: &Facts<'_>, record: &Durability) -> Option<Address> {
-    let all = Vec::from_iter(
-        facts
-            .unquarantined()
-            .filter_map(|address| contender(facts, record, address)),
-    );
+    let all = Vec::from_iter(facts.unquarantined().filter_map(|address| contender(facts, record, address)));
     let own_file = all
         .iter()
         .find(|one| one.preference.is_primary && one.member.info.aof == AofState::InUse && one.member.info.keys > 0);
-    let running = furthest(
-        all.iter()
-            .filter(|one| one.preference.kept_running && one.progress.is_some()),
-    );
+    let running = furthest(all.iter().filter(|one| one.preference.kept_running && one.progress.is_some()));
     // The primary's file has a write if the primary is known to have served for long enough after it.
     let running = running.filter(|running| age::served_without_ms(facts, running.member) <= SHORT_GAP_MS);
     let best = match own_file {

@@ -29,11 +29,7 @@ pub fn failover_blocker(group: &Group, now: ClockReading) -> Option<FailoverBloc
     } else if let Some(end) = brake::braked_until(group, now.log) {
         Some(FailoverBlocker::Braked(end))
     } else {
-        let fault = group
-            .outage
-            .as_ref()
-            .and(group.abort.as_ref())
-            .map(|abort| &abort.fault);
+        let fault = group.outage.as_ref().and(group.abort.as_ref()).map(|abort| &abort.fault);
         (group.failover.is_none() && fault == Some(&FailoverAbortReason::NoGoodReplica))
             .then_some(FailoverBlocker::NoGoodReplica)
     }
@@ -89,23 +85,14 @@ mod tests {
     #[test]
     fn maintenance_ends_by_the_wall_clock_and_the_brake_by_the_time_of_the_log() {
         let ahead_ms = 3_600_000;
-        let now = ClockReading {
-            wall: NOW,
-            log: Timestamp(NOW.0 + ahead_ms),
-        };
+        let now = ClockReading { wall: NOW, log: Timestamp(NOW.0 + ahead_ms) };
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         group.config.automatic = AutoFailover::OffUntil(Timestamp(NOW.0 + 60_000));
-        assert_eq!(
-            failover_blocker(&group, now).and_then(|held| held.remaining_ms(now)),
-            Some(60_000)
-        );
+        assert_eq!(failover_blocker(&group, now).and_then(|held| held.remaining_ms(now)), Some(60_000));
         group.config.automatic = AutoFailover::On;
         group.switches = [20_000, 10_000].map(|ago| automatic_switch(now.log.0 - ago)).into();
-        assert_eq!(
-            failover_blocker(&group, now).and_then(|held| held.remaining_ms(now)),
-            Some(20_000)
-        );
+        assert_eq!(failover_blocker(&group, now).and_then(|held| held.remaining_ms(now)), Some(20_000));
     }
 
     fn automatic_switch(at: u64) -> Switch {
@@ -156,11 +143,7 @@ mod tests {
         assert_eq!(held(aborted), None);
         let down = held(|group| {
             aborted(group);
-            group.outage = Some(Outage {
-                since: NOW,
-                votes: 2,
-                silent_ms: None,
-            });
+            group.outage = Some(Outage { since: NOW, votes: 2, silent_ms: None });
         });
         assert_eq!(down, why("no replica is good", None));
     }

@@ -37,11 +37,7 @@ fn down_since(group: &Group, outage: &Outage) -> Timestamp {
 
 /// Whether the process that an automatic switch replaced has been in sync or the primary since.
 fn is_false_alarm(group: &Group, switch: &Switch) -> bool {
-    let Some(replaced) = switch
-        .from_run_id
-        .as_ref()
-        .filter(|run_id| switch.automatic && run_id.is_real())
-    else {
+    let Some(replaced) = switch.from_run_id.as_ref().filter(|run_id| switch.automatic && run_id.is_real()) else {
         return false;
     };
     let mut later = group.switches.iter().filter(|later| later.revision > switch.revision);
@@ -117,11 +113,7 @@ mod tests {
         let agreed_at = Timestamp(base + 60_000);
         assert!(braked_until(&group, agreed_at) > Some(Timestamp(base + 600_000)));
         for (silent_ms, held_ms) in [(None, Some(25_000)), (Some(5_500), Some(24_500)), (Some(30_200), None)] {
-            group.outage = Some(Outage {
-                since: agreed_at,
-                votes: 2,
-                silent_ms,
-            });
+            group.outage = Some(Outage { since: agreed_at, votes: 2, silent_ms });
             let until = held_ms.map(|ms| Timestamp(agreed_at.0 + ms));
             assert_eq!(braked_until(&group, agreed_at), until, "{silent_ms:?}");
         }

@@ -37,10 +37,7 @@ impl fmt::Display for Unconfirmed {
             ),
             Self::Absent(all) => {
                 let all = Vec::from_iter(all.iter().map(Address::to_string)).join(", ");
-                write!(
-                    f,
-                    "waiting for {all}, which may have confirmed writes that this replica lacks"
-                )
+                write!(f, "waiting for {all}, which may have confirmed writes that this replica lacks")
             }
             Self::Restarted(address) => write!(
                 f,
@@ -58,9 +55,7 @@ impl fmt::Display for Unconfirmed {
 /// Whether the recorded primary's process answers as a replica, and so takes no writes. One that has fallen silent may be a master
 /// again: its last INFO can be from a switchover that was rolled back.
 fn has_stepped_down(facts: &Facts<'_>, record: &Durability) -> bool {
-    let primary = facts
-        .demoted_primary()
-        .filter(|primary| facts.accepts_commands(primary.address));
+    let primary = facts.demoted_primary().filter(|primary| facts.accepts_commands(primary.address));
     primary.is_some_and(|primary| !primary.info.loading && record.process.as_ref() == Some(&primary.info.run_id))
 }
 
@@ -91,9 +86,7 @@ pub(crate) fn check(facts: &Facts<'_>, candidate: Address) -> Result<(), Unconfi
     if facts.group.unproven {
         return Err(Unconfirmed::Restored);
     }
-    let own = witness(facts, record, candidate)
-        .and_then(|witness| witness.progress)
-        .unwrap_or_default();
+    let own = witness(facts, record, candidate).and_then(|witness| witness.progress).unwrap_or_default();
     let (mut absent, mut restarted, mut ahead, mut undated) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for address in possible_confirmers(facts, record) {
         match witness(facts, record, address) {

@@ -173,10 +173,7 @@ impl fmt::Display for Ineligible {
                 return f.write_str(&all.join(", and "));
             }
             Self::RemoteRegion { home, its } => {
-                return write!(
-                    f,
-                    "stands in region {its}, and the primary stays in {home} (failover-region)"
-                );
+                return write!(f, "stands in region {its}, and the primary stays in {home} (failover-region)");
             }
             Self::NotProbed => "not seen yet",
             Self::Down => "down",

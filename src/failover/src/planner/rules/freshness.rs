@@ -76,11 +76,7 @@ enum Data {
 
 impl Data {
     fn of(replica: &MemberFacts<'_>) -> Self {
-        if replica.is_unsynced_restart && replica.link != Link::Up {
-            Self::Loaded
-        } else {
-            Self::Streamed
-        }
+        if replica.is_unsynced_restart && replica.link != Link::Up { Self::Loaded } else { Self::Streamed }
     }
 }
 
@@ -108,9 +104,7 @@ fn is_stale(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
         // No link dates the primary's end, so the primary may have served until this node began watching.
         end = end.max(watched_since);
     }
-    until
-        .zip(end)
-        .is_some_and(|(until, end)| end.since(until) > max_away_ms(config))
+    until.zip(end).is_some_and(|(until, end)| end.since(until) > max_away_ms(config))
 }
 
 /// Whether a member is known to lack writes from long before the primary's last one.

@@ -61,11 +61,7 @@ fn grade_beside_restarted_primary(facts: &Facts<'_>, replica: &MemberFacts<'_>) 
 /// Returns the worst problem with a member's data.
 pub(crate) fn objection(facts: &Facts<'_>, purpose: SelectionPurpose, replica: &MemberFacts<'_>) -> Option<Objection> {
     let dropped_keys = missing(facts, replica).map(|missing| {
-        let grade = if missing.is_most() {
-            DataGrade::Empty
-        } else {
-            DataGrade::Incomplete
-        };
+        let grade = if missing.is_most() { DataGrade::Empty } else { DataGrade::Incomplete };
         grade.because(Ineligible::MissingKeys(missing))
     });
     let copy = match Holding::of(facts, replica) {
@@ -95,11 +91,7 @@ fn keeps_data_in_resync(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
 }
 
 fn without_copy(facts: &Facts<'_>, replica: &MemberFacts<'_>, why: Ineligible) -> Objection {
-    if has_nothing_of_value(facts, replica) {
-        DataGrade::Empty.because(why)
-    } else {
-        DataGrade::Unproven.because(why)
-    }
+    if has_nothing_of_value(facts, replica) { DataGrade::Empty.because(why) } else { DataGrade::Unproven.because(why) }
 }
 
 fn has_nothing_of_value(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {

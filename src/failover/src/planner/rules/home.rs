@@ -26,10 +26,7 @@ pub(crate) fn check(facts: &Facts<'_>, address: Address) -> Result<(), Ineligibl
     if may_leave || taken_over_by(facts) == Some(its) {
         return Ok(());
     }
-    Err(Ineligible::RemoteRegion {
-        home: Arc::from(home),
-        its: Arc::from(its),
-    })
+    Err(Ineligible::RemoteRegion { home: Arc::from(home), its: Arc::from(its) })
 }
 
 /// Whether a replica is outside the region where the primary should be.
@@ -62,11 +59,7 @@ pub(crate) fn taken_over_by<'a>(facts: &Facts<'a>) -> Option<&'a str> {
 fn has_another_at_home(facts: &Facts<'_>, home: &str) -> bool {
     let may_lead = |address: Address, member: &Member| {
         let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;
-        let lacks_keys = || {
-            facts
-                .member(address)
-                .is_some_and(|replica| missing(facts, replica).is_some())
-        };
+        let lacks_keys = || facts.member(address).is_some_and(|replica| missing(facts, replica).is_some());
         member.quarantine.is_none() && member.has_current_data() && has_priority && !lacks_keys()
     };
     let mut replicas = facts.group.replicas();
@@ -127,9 +120,7 @@ mod tests {
         let mut group = group();
         group.config.failover_region = rule;
         let members = [0].iter().chain(replicas);
-        group.members = members
-            .map(|at| (ADDRESSES[*at], member(["a", "b", "c"][*at])))
-            .collect();
+        group.members = members.map(|at| (ADDRESSES[*at], member(["a", "b", "c"][*at]))).collect();
         chosen_in(&group, up, purpose, is_lost)
     }
 
@@ -150,12 +141,7 @@ mod tests {
             (ADDRESSES[*at], up_sighting(info, NOW))
         });
         let sightings = seen.collect::<BTreeMap<_, _>>();
-        let input = PlannerInput {
-            group,
-            sightings: &sightings,
-            fleet: &regions,
-            ..scene()
-        };
+        let input = PlannerInput { group, sightings: &sightings, fleet: &regions, ..scene() };
         let (address, _) = select(&input, &PlannerState::new(NOW), purpose, NOW).chosen?;
         ADDRESSES.iter().position(|known| *known == address)
     }
@@ -182,19 +168,11 @@ mod tests {
     fn after_a_takeover_a_replica_that_reappears_in_the_lost_region_waits_for_its_primary() {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-        let seen = [1, 2].map(|at| {
-            (
-                ADDRESSES[at],
-                up_sighting(healthy_info(["a", "b", "c"][at], Role::Replica), NOW),
-            )
-        });
+        let seen = [1, 2].map(|at| (ADDRESSES[at], up_sighting(healthy_info(["a", "b", "c"][at], Role::Replica), NOW)));
         let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from(seen),
-            fleet: &Regions {
-                is_lost: true,
-                home: None,
-            },
+            fleet: &Regions { is_lost: true, home: None },
             ..scene()
         };
         let mut memory = PlannerState::new(Instant(0));
@@ -209,10 +187,7 @@ mod tests {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         let chosen = |group: &Group, up: &[(usize, u64)], purpose, home| {
-            let regions = Regions {
-                is_lost: false,
-                home: Some(home),
-            };
+            let regions = Regions { is_lost: false, home: Some(home) };
             chosen_by_offsets(group, up, purpose, regions)
         };
         let (equal, behind, alone) = ([(1, 100), (2, 100)], [(1, 100), (2, 90)], [(2, 100)]);
@@ -220,17 +195,9 @@ mod tests {
         assert_eq!(chosen(&group, &equal, SelectionPurpose::Forced, "nj"), Some(2));
         assert_eq!(chosen(&group, &equal, SelectionPurpose::Outage, "bj"), Some(1));
         assert_eq!(chosen(&group, &behind, SelectionPurpose::Outage, "nj"), Some(1));
-        assert_eq!(
-            chosen(&group, &alone, SelectionPurpose::Outage, "nj"),
-            None,
-            "the link may be cut"
-        );
+        assert_eq!(chosen(&group, &alone, SelectionPurpose::Outage, "nj"), None, "the link may be cut");
         assert_eq!(chosen(&group, &alone, SelectionPurpose::Standby, "nj"), None);
-        assert_eq!(
-            chosen(&group, &behind, SelectionPurpose::Planned, "nj"),
-            Some(2),
-            "it catches up"
-        );
+        assert_eq!(chosen(&group, &behind, SelectionPurpose::Planned, "nj"), Some(2), "it catches up");
         assert_eq!(chosen(&group, &alone, SelectionPurpose::Planned, "nj"), Some(2));
         group.config.failover_region = FailoverRegion::Same;
         assert_eq!(chosen(&group, &equal, SelectionPurpose::Outage, "nj"), Some(1));
@@ -241,20 +208,8 @@ mod tests {
     fn operators_may_leave_the_region() {
         let rule = FailoverRegion::Same;
         assert_eq!(chosen(&[2], rule, SelectionPurpose::Forced, false), Some(2));
-        assert_eq!(
-            chosen(&[1, 2], rule, SelectionPurpose::Forced, false),
-            Some(1),
-            "the nearest first"
-        );
-        assert_eq!(
-            chosen(&[2], rule, SelectionPurpose::Planned, false),
-            None,
-            "that is a switch of regions"
-        );
-        assert_eq!(
-            chosen(&[1, 2], rule, SelectionPurpose::Outage, true),
-            Some(2),
-            "the region is given up"
-        );
+        assert_eq!(chosen(&[1, 2], rule, SelectionPurpose::Forced, false), Some(1), "the nearest first");
+        assert_eq!(chosen(&[2], rule, SelectionPurpose::Planned, false), None, "that is a switch of regions");
+        assert_eq!(chosen(&[1, 2], rule, SelectionPurpose::Outage, true), Some(2), "the region is given up");
     }
 }

@@ -36,11 +36,7 @@ pub fn capacity_blockers(instance: InstanceCapacity<'_>, data: IncomingData<'_>,
         let (has, needs) = (data_size(instance.max_memory), data_size(data.bytes));
         blockers.push(format!("has a maxmemory of {has}, and {source} has {needs} of data"));
     }
-    if let Some((has, used)) = instance
-        .databases
-        .zip(data.last_database)
-        .filter(|(has, used)| used >= has)
-    {
+    if let Some((has, used)) = instance.databases.zip(data.last_database).filter(|(has, used)| used >= has) {
         blockers.push(format!(
             "has {}, and {source} has keys in database {used}: set databases in its configuration file",
             count(has.into(), "database")
@@ -92,9 +88,6 @@ mod tests {
             "has appendonly no; has a maxmemory-policy that evicts keys; has a maxmemory of only 20.0 MiB"
         );
         assert_eq!([named(&store, &cache), named(&cache, &cache)], ["", ""]);
-        assert_eq!(
-            weaker_settings((&cache, Some(false)), (&cache, Some(true))),
-            ["has no save points"]
-        );
+        assert_eq!(weaker_settings((&cache, Some(false)), (&cache, Some(true))), ["has no save points"]);
     }
 }

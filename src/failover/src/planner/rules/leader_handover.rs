@@ -73,9 +73,7 @@ fn node_with_most(facts: &Facts<'_>, reported: &BTreeMap<NodeId, BTreeSet<Addres
     let own = facts.input.node;
     let has = |node: &NodeId| {
         let reported = reported.get(node);
-        reported.map_or(0, |reported| {
-            wanted.iter().filter(|address| reported.contains(address)).count()
-        })
+        reported.map_or(0, |reported| wanted.iter().filter(|address| reported.contains(address)).count())
     };
     let peers = reported.keys().filter(|node| **node != own);
     let Some(best) = peers.max_by_key(|node| (has(node), std::cmp::Reverse(**node))) else {
@@ -85,17 +83,9 @@ fn node_with_most(facts: &Facts<'_>, reported: &BTreeMap<NodeId, BTreeSet<Addres
         return Handover::None;
     }
     let since = facts.state.offered_at.unwrap_or_default().max(facts.state.took_over_at);
-    let cool_down_ms = if defects::is_on(Mutation::NoCoolDown) {
-        0
-    } else {
-        COOL_DOWN_MS
-    };
+    let cool_down_ms = if defects::is_on(Mutation::NoCoolDown) { 0 } else { COOL_DOWN_MS };
     let due = since.plus(cool_down_ms);
-    if facts.now < due {
-        Handover::NotBefore(due)
-    } else {
-        Handover::Node(*best)
-    }
+    if facts.now < due { Handover::NotBefore(due) } else { Handover::Node(*best) }
 }
 
 #[cfg(test)]
@@ -116,12 +106,7 @@ mod tests {
         let (group, sightings) = (group(), BTreeMap::new());
         let mut tally = Tally::default();
         tally.reachable.insert(2, [ADDRESSES[1]].into());
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            tally: &tally,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, tally: &tally, ..scene() };
         node_for_candidate(&Facts::new(&input, memory, now), ADDRESSES[1])
     }
 
@@ -130,19 +115,13 @@ mod tests {
     fn a_node_that_would_not_promote_the_replicas_it_reaches_does_not_get_leadership() {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
-        let selection = Selection {
-            ineligible: BTreeMap::from([(ADDRESSES[1], Ineligible::Down)]),
-            ..Selection::default()
-        };
+        let selection =
+            Selection { ineligible: BTreeMap::from([(ADDRESSES[1], Ineligible::Down)]), ..Selection::default() };
         let handover = |fit: BTreeSet<Address>| {
             let mut tally = Tally::default();
             tally.reachable.insert(2, [ADDRESSES[1]].into());
             tally.eligible.insert(2, fit);
-            let input = PlannerInput {
-                group: &group,
-                tally: &tally,
-                ..scene()
-            };
+            let input = PlannerInput { group: &group, tally: &tally, ..scene() };
             let memory = PlannerState::new(TOOK_OVER);
             node_with_candidates(&Facts::new(&input, &memory, TOOK_OVER.plus(60_000)), &selection)
         };

@@ -89,11 +89,7 @@ fn copies_left_behind(
     let (other, its) = stranded_replica(group, facts.input.sightings, address, stays)?;
     Some(Ineligible::StrandsReplica {
         other,
-        why: Arc::from(format!(
-            "runs {}, and {other} in region {} runs {its}",
-            info.release,
-            elsewhere.region(other)
-        )),
+        why: Arc::from(format!("runs {}, and {other} in region {} runs {its}", info.release, elsewhere.region(other))),
     })
 }
 
@@ -133,17 +129,12 @@ mod tests {
     fn seen(info: InstanceInfo) -> Sighting {
         let mut history = StreamHistory::default();
         history.record(&info, NOW);
-        Sighting {
-            offset_history: history.into(),
-            ..up_sighting(info, NOW)
-        }
+        Sighting { offset_history: history.into(), ..up_sighting(info, NOW) }
     }
 
     /// What speaks against a replica at home, for each purpose; there is another one in nj.
     fn against(purpose: SelectionPurpose, change: impl Fn(&mut InstanceInfo, &mut InstanceInfo)) -> Option<Ineligible> {
-        look(change, |input, memory| {
-            promotion_blocker(input, memory, purpose, REPLICA, NOW)
-        })
+        look(change, |input, memory| promotion_blocker(input, memory, purpose, REPLICA, NOW))
     }
 
     fn look<T>(
@@ -159,12 +150,8 @@ mod tests {
         change(&mut primary, &mut replica);
         let all = [(ADDRESSES[0], primary), (REPLICA, replica), (ADDRESSES[2], far)];
         let sightings: BTreeMap<_, _> = all.into_iter().map(|(address, info)| (address, seen(info))).collect();
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            fleet: &Regions { part_together: false },
-            ..scene()
-        };
+        let input =
+            PlannerInput { group: &group, sightings: &sightings, fleet: &Regions { part_together: false }, ..scene() };
         see(&input, &PlannerState::new(NOW))
     }
 
@@ -182,18 +169,9 @@ mod tests {
         let minded =
             |change: fn(&mut InstanceInfo, &mut InstanceInfo)| EACH.map(|purpose| against(purpose, change).is_some());
         assert_eq!(minded(|_, _| {}), [false; 6]);
-        assert_eq!(
-            minded(|_, replica| replica.keys = 8_000),
-            [false, false, true, true, true, false]
-        );
-        assert_eq!(
-            minded(|_, replica| replica.keys = 1_400),
-            [true, true, true, true, true, false]
-        );
-        assert_eq!(
-            minded(|_, replica| replica.keys = 0),
-            [true, true, true, true, true, false]
-        );
+        assert_eq!(minded(|_, replica| replica.keys = 8_000), [false, false, true, true, true, false]);
+        assert_eq!(minded(|_, replica| replica.keys = 1_400), [true, true, true, true, true, false]);
+        assert_eq!(minded(|_, replica| replica.keys = 0), [true, true, true, true, true, false]);
         let evicts = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
             (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 6 << 20, true);
         };
@@ -217,10 +195,7 @@ mod tests {
         let with_the_far_copy = look(newer, |input, memory| {
             let elsewhere = &Regions { part_together: true };
             promotion_blocker(
-                &PlannerInput {
-                    fleet: elsewhere,
-                    ..*input
-                },
+                &PlannerInput { fleet: elsewhere, ..*input },
                 memory,
                 SelectionPurpose::Twin,
                 REPLICA,
@@ -235,12 +210,7 @@ mod tests {
     fn a_primary_that_is_back_stays_if_the_replica_would_keep_fewer_keys() {
         let is_worse = |input: &PlannerInput<'_>, memory: &PlannerState| {
             let facts = Facts::new(input, memory, NOW);
-            check(
-                &facts,
-                SelectionPurpose::Returned { since: NOW },
-                facts.member(REPLICA).unwrap(),
-            )
-            .is_err()
+            check(&facts, SelectionPurpose::Returned { since: NOW }, facts.member(REPLICA).unwrap()).is_err()
         };
         let has_fewer = |keys| look(|_, replica| replica.keys = keys, is_worse);
         assert_eq!([10_000, 1_400].map(has_fewer), [false, true]);
@@ -251,21 +221,12 @@ mod tests {
             };
             look(change, is_worse)
         };
-        assert_eq!(
-            [9_990, 4_000].map(would_evict),
-            [true, false],
-            "half of the keys are better than fewer"
-        );
+        assert_eq!([9_990, 4_000].map(would_evict), [true, false], "half of the keys are better than fewer");
     }
 
     #[test]
     fn a_cache_is_always_full() {
-        let memory = |limit| MemorySizes {
-            used: limit + limit / 100,
-            limit,
-            evicts: true,
-            ..MemorySizes::default()
-        };
+        let memory = |limit| MemorySizes { used: limit + limit / 100, limit, evicts: true, ..MemorySizes::default() };
         let unfit = |primary: u64, replica: u64| {
             against(SelectionPurpose::Standby, |one, other| {
                 (one.memory, other.memory) = (memory(primary), memory(replica));
@@ -299,9 +260,6 @@ mod tests {
             (replica.keys, replica.release) = (1_400, ServerRelease::redis("8.2.3"));
         });
         let text = unfit.unwrap().to_string();
-        assert!(
-            text.contains("has only 1400 of 10000 keys") && text.contains("upgrade 10.0.0.3:6379 first"),
-            "{text}"
-        );
+        assert!(text.contains("has only 1400 of 10000 keys") && text.contains("upgrade 10.0.0.3:6379 first"), "{text}");
     }
 }

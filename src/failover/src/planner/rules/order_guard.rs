@@ -42,9 +42,7 @@ pub fn is_order_still_valid(
     match order {
         // *Proven data*: the candidate may have resynced from another group since it was chosen.
         Order::Promote => {
-            let seen = sightings
-                .get(&address)
-                .and_then(|sighting| sighting.last_info.as_deref());
+            let seen = sightings.get(&address).and_then(|sighting| sighting.last_info.as_deref());
             let known = [Some(read.info), seen].into_iter().flatten();
             let mut same_process = known.filter(|info| info.run_id == *run_id);
             !same_process.any(|info| has_given_up_its_data(group, address, info))
@@ -57,11 +55,7 @@ pub fn is_order_still_valid(
         // *Careful repair*: the source must be up, and be the recorded process. After a restart it may have less data.
         Order::ReplicaOf { primary: source, .. } => {
             // A keeper passes on the primary's data, so check the primary.
-            let source = if group.keeper == Some(*source) {
-                &group.primary
-            } else {
-                source
-            };
+            let source = if group.keeper == Some(*source) { &group.primary } else { source };
             let is_as_recorded = sightings.get(source).is_some_and(|seen| {
                 let recorded = group.members.get(source).and_then(|member| member.run_id.as_ref());
                 let as_recorded = |info: &InstanceInfo| recorded == Some(&info.run_id);
@@ -103,19 +97,14 @@ fn is_stranger(
 ) -> bool {
     let named = group.canonicalize_info(read.info);
     let info = named.as_ref().unwrap_or(read.info);
-    let dir = sightings
-        .get(&address)
-        .map_or(&DataDir::Unknown, |seen| seen.dir_of(info));
+    let dir = sightings.get(&address).map_or(&DataDir::Unknown, |seen| seen.dir_of(info));
     let member = group.members.get(&address);
     member.is_some_and(|member| identify(group, read.fleet, (address, member), info, dir).is_unrelated())
 }
 
 /// Whether a member has the role to which it would return after saving its start fence, and may have it.
 fn has_role(group: &Group, address: Address, info: &InstanceInfo, role: &ResumedRole) -> bool {
-    let Some(record) = group
-        .active_durability()
-        .filter(|record| record.configured.contains(&address))
-    else {
+    let Some(record) = group.active_durability().filter(|record| record.configured.contains(&address)) else {
         return false;
     };
     match role {
@@ -141,10 +130,7 @@ pub(crate) fn broken_rule(
     let Some(member) = group.members.get(&address) else {
         return Some("orders are sent to members only");
     };
-    let promoting = group
-        .failover
-        .as_ref()
-        .filter(|open| open.stage == FailoverStage::Promote);
+    let promoting = group.failover.as_ref().filter(|open| open.stage == FailoverStage::Promote);
     // A replica of a former keeper or of a former address of the primary, and one that the leader has disconnected, is repointed even while
     // automatic failover is off: the primary may refuse writes until that replica is back. The planner tells these sources from others.
     let follows_no_member =
@@ -223,10 +209,7 @@ pub(crate) fn broken_rule(
                 .then_some("only the primary of a coordinated failover steps down, and for its candidate only")
         }
         Order::TakeBack => {
-            let undone = group
-                .failover
-                .as_ref()
-                .filter(|open| matches!(open.stage, FailoverStage::Undo { .. }));
+            let undone = group.failover.as_ref().filter(|open| matches!(open.stage, FailoverStage::Undo { .. }));
             let wanted = |open: &Failover| open.old_primary == address && open.old_run_id.as_ref() == Some(run_id);
             (!undone.is_some_and(wanted))
                 .then_some("an old primary gets its role back only while a coordinated failover is undone")
@@ -274,11 +257,7 @@ mod tests {
 
     /// The order to follow the first primary.
     fn follow() -> Order {
-        Order::ReplicaOf {
-            host: None,
-            primary: ADDRESSES[0],
-            disconnect_clients: false,
-        }
+        Order::ReplicaOf { host: None, primary: ADDRESSES[0], disconnect_clients: false }
     }
 
     fn is_allowed(group: &Group, address: Address, run_id: &str, order: &Order) -> bool {
@@ -295,10 +274,7 @@ mod tests {
         let (own, mut other) = (healthy_info("b", Role::Replica), healthy_info("b", Role::Replica));
         other.lineage.as_mut().unwrap().replid = "fresh".into();
         let is_allowed = |read: &InstanceInfo, probed: &InstanceInfo| {
-            let seen = Sighting {
-                last_info: Some(Arc::new(probed.clone())),
-                ..Sighting::default()
-            };
+            let seen = Sighting { last_info: Some(Arc::new(probed.clone())), ..Sighting::default() };
             let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
             let read = check(read);
             is_order_still_valid(&open, &sightings, ADDRESSES[1], read, &RunId::new("b"), &Order::Promote)
@@ -349,11 +325,7 @@ mod tests {
             let mut primary = healthy_info(run_id, Role::Primary);
             primary.keys = keys;
             primary.lineage.as_mut().unwrap().replid = replid.into();
-            let seen = Sighting {
-                verdict: Verdict::Up,
-                last_info: Some(Arc::new(primary)),
-                ..Sighting::default()
-            };
+            let seen = Sighting { verdict: Verdict::Up, last_info: Some(Arc::new(primary)), ..Sighting::default() };
             let read = healthy_info("b", Role::Replica);
             let read = check(&read);
             let sightings = BTreeMap::from([(ADDRESSES[0], seen)]);
@@ -363,19 +335,12 @@ mod tests {
         assert!(is_allowed("a", 0, "data"), "its clients deleted everything");
         assert!(!is_allowed("restarted", 0, "fresh"));
         assert!(!is_allowed("a", 0, "fresh"), "that is on record by now");
-        assert!(
-            !is_allowed("restarted", 1, "data"),
-            "it may have less than the replicas"
-        );
+        assert!(!is_allowed("restarted", 1, "data"), "it may have less than the replicas");
     }
 
     #[test]
     fn no_instance_is_repaired_while_automatic_failover_is_off() {
-        let follow = Order::ReplicaOf {
-            primary: ADDRESSES[0],
-            host: None,
-            disconnect_clients: true,
-        };
+        let follow = Order::ReplicaOf { primary: ADDRESSES[0], host: None, disconnect_clients: true };
         let allowed = |automatic| {
             let mut group = promoting(ADDRESSES[1], "b");
             group.failover = None;

@@ -119,10 +119,7 @@ pub(crate) fn others_may_disagree(facts: &Facts<'_>) -> Option<Instant> {
         return None;
     }
     let (_, collected_at) = facts.state.collected.as_ref()?;
-    let since = facts
-        .state
-        .undisputed_at
-        .map_or(*collected_at, |at| at.max(*collected_at));
+    let since = facts.state.undisputed_at.map_or(*collected_at, |at| at.max(*collected_at));
     let settled = since.plus(MINORITY_SETTLE_MS);
     (facts.now < settled).then_some(settled)
 }
@@ -145,17 +142,8 @@ mod tests {
         let mut memory = PlannerState::new(Instant(0));
         let mut waits = None;
         for (up, at) in [(up, Instant(0)), (1, EXPIRED_AT), (1, now)] {
-            let tally = Tally {
-                down: 1,
-                up,
-                electorate: 3,
-                ..Tally::default()
-            };
-            let input = PlannerInput {
-                group: &group,
-                tally: &tally,
-                ..scene()
-            };
+            let tally = Tally { down: 1, up, electorate: 3, ..Tally::default() };
+            let input = PlannerInput { group: &group, tally: &tally, ..scene() };
             memory.observe(&input, at);
             waits = others_may_disagree(&Facts::new(&input, &memory, at));
         }

@@ -99,11 +99,7 @@ impl<'f, 'a> Candidate<'f, 'a> {
         member: &'f MemberFacts<'a>,
         grade: DataGrade,
     ) -> Self {
-        let extent = if defects::is_on(Mutation::OffsetIgnored) {
-            Extent::default()
-        } else {
-            member.extent()
-        };
+        let extent = if defects::is_on(Mutation::OffsetIgnored) { Extent::default() } else { member.extent() };
         let ties = TieBreakers::of(facts, member, extent);
         let rank = Rank {
             data: DataRank::of(facts, purpose, member, grade, extent),
@@ -175,11 +171,7 @@ impl Amount {
         Self {
             other_history: has_ids(facts.group) && !is_ours,
             // A coordinated failover waits for the candidate to catch up.
-            extent: Reverse(if purpose.is_coordinated() {
-                extent.roughly()
-            } else {
-                extent
-            }),
+            extent: Reverse(if purpose.is_coordinated() { extent.roughly() } else { extent }),
         }
     }
 }

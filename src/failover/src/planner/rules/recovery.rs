@@ -33,11 +33,7 @@ pub(crate) fn decide(facts: &Facts<'_>, primary: &MemberFacts<'_>, selection: &S
     if let Some((candidate, _)) = selection.chosen {
         Case::HasEveryConfirmedWrite.so(Recovery::Promote(candidate))
     } else if may_stay(facts, primary) {
-        let next = if primary.info.loading {
-            Recovery::Wait
-        } else {
-            Recovery::Promote(primary.address)
-        };
+        let next = if primary.info.loading { Recovery::Wait } else { Recovery::Promote(primary.address) };
         Case::AlreadyServes.so(next)
     } else if facts.input.is_failover_off() {
         Case::FailoverOff.so(Recovery::Wait)

@@ -46,11 +46,7 @@ pub(crate) fn suspect(facts: &Facts<'_>) -> Option<SuspectPrimary> {
     };
     suspect.is_emptied = start.is_emptied;
     // Extend the deadline while an instance is loading: a large data set may take longer than the wait.
-    let mut seen = facts
-        .input
-        .sightings
-        .values()
-        .filter_map(|seen| seen.last_info.as_ref());
+    let mut seen = facts.input.sightings.values().filter_map(|seen| seen.last_info.as_ref());
     if now <= suspect.replaceable_until && seen.any(|info| info.loading) {
         suspect.replaceable_until = suspect.replaceable_until.max(now.plus(SHORT_GAP_MS));
     }
@@ -81,11 +77,7 @@ fn new_suspect(facts: &Facts<'_>, primary: &MemberFacts<'_>, start: &Start) -> S
         is_restarted: start.is_restarted,
         is_emptied: start.is_emptied,
         run_id: primary.info.run_id.clone(),
-        began_with: if was_promoted_since {
-            InitialData::Unknown
-        } else {
-            start.began_with
-        },
+        began_with: if was_promoted_since { InitialData::Unknown } else { start.began_with },
         replaceable_until: started_at.plus(PlannerState::replica_wait_ms(facts.group).max(SHORT_GAP_MS)),
         loaded_history: start.loaded_history.clone(),
     }
@@ -112,12 +104,7 @@ pub(crate) fn compare(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Decision<
     let Some((suspect, primary)) = facts.state.suspect_primary.as_ref().zip(facts.primary()) else {
         return Case::NoPosition.so(Fate::Stays);
     };
-    let pair = Pair {
-        facts,
-        suspect,
-        primary,
-        replica,
-    };
+    let pair = Pair { facts, suspect, primary, replica };
     if let Some(case) = pair.is_no_rival() {
         return case.so(Fate::Stays);
     }
@@ -133,9 +120,7 @@ pub(crate) fn compare(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Decision<
 impl Pair<'_, '_, '_> {
     fn is_no_rival(&self) -> Option<Case> {
         let (group, info) = (self.facts.group, &self.replica.info);
-        let source = group
-            .upstream_replica(info)
-            .and_then(|source| group.members.get(&source));
+        let source = group.upstream_replica(info).and_then(|source| group.members.get(&source));
         if has_resynced(self.replica, self.primary) {
             Some(Case::AlreadyResynced)
         } else if info.keys == 0 || info.loading {
@@ -258,9 +243,7 @@ pub(crate) fn pending(facts: &Facts<'_>) -> Pending {
         Some(suspect) if suspect.is_restarted || group.failover.is_none() => suspect,
         _ => return Pending::No,
     };
-    let copies = group
-        .replicas()
-        .filter(|(_, record)| record.synced && record.quarantine.is_none());
+    let copies = group.replicas().filter(|(_, record)| record.synced && record.quarantine.is_none());
     let copies = Vec::from_iter(copies.map(|(address, _)| *address));
     let limit = suspect.at.plus(PlannerState::replica_wait_ms(group));
     if copies.iter().any(|address| is_getting_ready(facts, *address, suspect)) {

@@ -44,10 +44,7 @@ pub(crate) enum Correction {
     /// This replica's history is the one that the primary had before its restart.
     LaterHistory(Address),
     /// `best` has the group's data, and `last_primary` has stale data.
-    BestCopy {
-        best: Address,
-        last_primary: Option<Address>,
-    },
+    BestCopy { best: Address, last_primary: Option<Address> },
     /// Change nothing yet, and ask again at this time, if there is one.
     Wait(Option<Instant>),
 }
@@ -147,10 +144,7 @@ fn replica_with_later_history(facts: &Facts<'_>, primary: &MemberFacts<'_>) -> O
         let has_keys = replica.info.keys > 0 && !replica.info.loading;
         was_its_replica && has_keys && replica.is_trusted() && facts.sees_up(replica.address)
     };
-    let furthest = facts
-        .replicas()
-        .filter(has_lost_primary)
-        .max_by_key(|replica| replica.extent())?;
+    let furthest = facts.replicas().filter(has_lost_primary).max_by_key(|replica| replica.extent())?;
     has_unrecorded_stream(facts, furthest).then_some(furthest.address)
 }
 
@@ -228,13 +222,8 @@ fn best_copy<'f, 'a>(facts: &Facts<'_>, replicas: &[&'f MemberFacts<'a>]) -> Opt
     };
     let (known, later): (Vec<_>, Vec<_>) = replicas.iter().copied().partition(is_on_record);
     let newest = if later.is_empty() { known } else { later };
-    let best = newest
-        .iter()
-        .max_by_key(|replica| (replica.extent(), replica.info.keys, Reverse(replica.address)))?;
-    newest
-        .iter()
-        .all(|other| best.lead_over(other).has_all())
-        .then_some(best)
+    let best = newest.iter().max_by_key(|replica| (replica.extent(), replica.info.keys, Reverse(replica.address)))?;
+    newest.iter().all(|other| best.lead_over(other).has_all()).then_some(best)
 }
 
 /// Whether a replica restarted and has since received nothing from its source, which must be a
@@ -244,11 +233,7 @@ fn has_lost_its_source(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
     let Some(source) = replica.info.primary else {
         return false;
     };
-    let mut masters = facts
-        .primary()
-        .into_iter()
-        .chain(facts.replicas())
-        .filter(|member| member.link == Link::Master);
+    let mut masters = facts.primary().into_iter().chain(facts.replicas()).filter(|member| member.link == Link::Master);
     let is_keeper_of_master =
         fleet.is_keeper(source) && masters.any(|master| fleet.region(master.address) == fleet.region(source));
     let is_known = group.members.contains_key(&source) || was_primary(group, source) || is_keeper_of_master;
@@ -277,11 +262,7 @@ pub(crate) fn likely_primary(facts: &Facts<'_>) -> Option<Address> {
     // The backup knows no later stream, but extents continue across switches. Append-only files show none, which leaves only their keys.
     let attached = members.iter().filter(|member| !member.info.is_detached());
     let best = attached.max_by_key(|member| {
-        (
-            member.extent().max(Extent::NOTHING),
-            member.info.keys,
-            member.address == facts.group.primary,
-        )
+        (member.extent().max(Extent::NOTHING), member.info.keys, member.address == facts.group.primary)
     })?;
     let follows_outsider =
         best.info.is_streaming() && best.info.primary.is_none_or(|source| !facts.group.has_address(source));

@@ -18,9 +18,7 @@ pub(crate) fn awaits_primary_until(
 ) -> Option<Instant> {
     // A takeover accepts losing the primary's last writes, but only for a candidate in the region that takes over.
     let taker = input.fleet.taken_over_by(input.group.primary, input.times.log);
-    let agreed_at = memory
-        .agreed_at
-        .filter(|_| taker != Some(input.fleet.region(candidate)))?;
+    let agreed_at = memory.agreed_at.filter(|_| taker != Some(input.fleet.region(candidate)))?;
     let (info, _) = memory.latest_info(input, candidate)?;
     let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
     // A new leader may not have seen the candidate return: it may lead because it was the first to reach it again.

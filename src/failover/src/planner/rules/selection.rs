@@ -71,9 +71,9 @@ impl Selection {
             Ineligible::Waiting { gap_ms, .. } => *gap_ms,
             _ => None,
         });
-        let gap = gaps.min().map_or_else(String::new, |ms| {
-            format!(", as the best replica lacks {} of writes", format_duration(ms))
-        });
+        let gap = gaps
+            .min()
+            .map_or_else(String::new, |ms| format!(", as the best replica lacks {} of writes", format_duration(ms)));
         Some(match until {
             Some(until) => {
                 let left_s = until.0.saturating_sub(now.0).div_ceil(1_000);
@@ -86,10 +86,7 @@ impl Selection {
     /// Returns the reasons for ineligibility as text. They contain no ages, so that a text changes
     /// only with its reason.
     pub fn reasons(&self) -> BTreeMap<Address, Arc<str>> {
-        self.ineligible
-            .iter()
-            .map(|(address, unfit)| (*address, unfit.to_string().into()))
-            .collect()
+        self.ineligible.iter().map(|(address, unfit)| (*address, unfit.to_string().into())).collect()
     }
 }
 
@@ -106,11 +103,7 @@ pub(crate) fn choose(facts: &Facts<'_>, purpose: SelectionPurpose) -> Selection 
         selection.replicas_with_data += u64::from(has_copy(facts, *address));
         match fitness_by_place(facts, purpose, *address) {
             Ok((replica, grade)) => candidates.push(Candidate::new(facts, purpose, replica, grade)),
-            Err(unfit) => {
-                _ = selection
-                    .ineligible
-                    .insert(*address, explained(facts.input, *address, unfit))
-            }
+            Err(unfit) => _ = selection.ineligible.insert(*address, explained(facts.input, *address, unfit)),
         }
     }
     rank::sort(&mut candidates);
@@ -122,9 +115,7 @@ pub(crate) fn choose(facts: &Facts<'_>, purpose: SelectionPurpose) -> Selection 
     if let Some(wait) = outcome {
         // If the best replica has to wait, all replicas wait: otherwise one with worse data would be promoted.
         for Candidate { member, .. } in &candidates {
-            selection
-                .ineligible
-                .insert(member.address, waiting_reason(facts, purpose, member, wait));
+            selection.ineligible.insert(member.address, waiting_reason(facts, purpose, member, wait));
         }
         return selection;
     }
@@ -139,9 +130,7 @@ fn waiting_reason(
     replica: &MemberFacts<'_>,
     Wait { on, until }: Wait,
 ) -> Ineligible {
-    let why = objection(facts, purpose, replica)
-        .map_or(Ineligible::Behind, |objection| objection.why)
-        .into();
+    let why = objection(facts, purpose, replica).map_or(Ineligible::Behind, |objection| objection.why).into();
     let gap_ms = age::known_gap_ms(facts, replica);
     Ineligible::Waiting { on, until, gap_ms, why }
 }
@@ -331,11 +320,7 @@ fn check_replies<'f, 'a>(facts: &'f Facts<'a>, address: Address) -> Result<&'f M
         return Err(Ineligible::Unresponsive);
     }
     let linked = sighting.link == LinkState::Connected || facts.state.link_is_open(address);
-    if linked || facts.may_have_closed_probe(address) {
-        Ok(replica)
-    } else {
-        Err(Ineligible::Disconnected)
-    }
+    if linked || facts.may_have_closed_probe(address) { Ok(replica) } else { Err(Ineligible::Disconnected) }
 }
 
 fn check_age(facts: &Facts<'_>, purpose: SelectionPurpose, read_at: Instant) -> Result<(), Ineligible> {

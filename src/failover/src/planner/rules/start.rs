@@ -50,10 +50,7 @@ pub fn plan_start(input: &PlannerInput<'_>, memory: &PlannerState, report: &Star
     }
     let is_running = answers(&facts, group.primary);
     if is_running && report.has_address(group.primary) {
-        return wait(format!(
-            "another process is running as the primary at {}",
-            group.primary
-        ));
+        return wait(format!("another process is running as the primary at {}", group.primary));
     }
     if replicas(&facts).any(|(address, _)| lacks_fresh_info(&facts, *address, report)) {
         return StartStep::RefreshInfo;
@@ -127,10 +124,7 @@ fn role_of_replica(facts: &Facts<'_>, report: &StartReport) -> StartRole {
         return StartRole::wait("the whole group is down: waiting for its primary to start first");
     }
     // Only a known member's data is protected, so an unknown instance with files must not sync from an empty primary.
-    let own = group
-        .replicas()
-        .map(|(address, _)| *address)
-        .find(|address| report.is_member(group, *address));
+    let own = group.replicas().map(|(address, _)| *address).find(|address| report.is_member(group, *address));
     let is_known = own.is_some();
     // A member that was dropped from the confirmers must be recorded again first. A repair then attaches it.
     if own.is_some_and(|address| !group.may_attach(address)) {
@@ -145,10 +139,7 @@ fn role_of_replica(facts: &Facts<'_>, report: &StartReport) -> StartRole {
     if !may_sync || !facts.is_connected(primary.address) {
         return StartRole::Detached;
     }
-    StartRole::Replica {
-        primary: primary.address,
-        run_id: primary.info.run_id.clone(),
-    }
+    StartRole::Replica { primary: primary.address, run_id: primary.info.run_id.clone() }
 }
 
 /// Returns the replica that kept running, if it was connected to the end or past the time at which the primary last saved. Replicas that
@@ -160,16 +151,8 @@ fn newer_replica(facts: &Facts<'_>, report: &StartReport, saved_at: Instant) -> 
     let failed = selection.ineligible.iter().filter(|(address, why)| {
         matches!(why, Ineligible::Failed(_)) && answers(facts, **address) && report.waited_ms < RETRY_FAILED_MS
     });
-    let mut candidates = selection
-        .eligible
-        .iter()
-        .chain(failed.map(|(address, _)| address))
-        .copied();
-    candidates.find(|address| {
-        facts
-            .member(*address)
-            .is_some_and(|replica| is_newer(facts, replica, saved_at))
-    })
+    let mut candidates = selection.eligible.iter().chain(failed.map(|(address, _)| address)).copied();
+    candidates.find(|address| facts.member(*address).is_some_and(|replica| is_newer(facts, replica, saved_at)))
 }
 
 fn is_newer(facts: &Facts<'_>, replica: &MemberFacts<'_>, saved_at: Instant) -> bool {
@@ -204,18 +187,10 @@ fn instead_of_fenced_primary(facts: &Facts<'_>) -> Option<StartStep> {
 fn instead_of_empty_primary(facts: &Facts<'_>, report: &StartReport) -> Option<StartStep> {
     let group = facts.group;
     let selection = choose(facts, SelectionPurpose::Emptied);
-    let has_keys = |address: &Address| {
-        facts
-            .member(*address)
-            .is_some_and(|replica| replica.info.keys > 0 || replica.info.loading)
-    };
+    let has_keys =
+        |address: &Address| facts.member(*address).is_some_and(|replica| replica.info.keys > 0 || replica.info.loading);
     if let Some(address) = selection.eligible.iter().copied().find(has_keys) {
-        return Some(fail_over(
-            facts,
-            address,
-            SelectionPurpose::Emptied,
-            Case::AboutToStartEmpty,
-        ));
+        return Some(fail_over(facts, address, SelectionPurpose::Emptied, Case::AboutToStartEmpty));
     }
     let mut ineligible = selection.ineligible.iter().filter(|(address, why)| {
         facts.is_connected(**address) && !matches!(why, Ineligible::Quarantined(_) | Ineligible::StaleSyncFile)
@@ -226,10 +201,7 @@ fn instead_of_empty_primary(facts: &Facts<'_>, report: &StartReport) -> Option<S
             group.name
         )));
     }
-    let is_overdue = group
-        .config
-        .accept_loss_after_ms
-        .is_some_and(|ms| report.waited_ms >= ms);
+    let is_overdue = group.config.accept_loss_after_ms.is_some_and(|ms| report.waited_ms >= ms);
     let (address, _) = replicas(facts).find(|(address, _)| waiting::may_return_with_keys(facts, **address))?;
     (!is_overdue).then(|| {
         wait(format!("this primary has no data: waiting for the replicas, which may have it, such as {address} (accept-loss-after-milliseconds)"))
@@ -253,10 +225,7 @@ mod tests {
             group.unproven = unproven;
             group.members.insert(ADDRESSES[1], member("b"));
             let mut promoted = healthy_info("b", Role::Primary);
-            promoted.lineage = Some(Lineage {
-                replid: "later".into(),
-                replid2: Some("data".into()),
-            });
+            promoted.lineage = Some(Lineage { replid: "later".into(), replid2: Some("data".into()) });
             let input = PlannerInput {
                 group: &group,
                 sightings: &BTreeMap::from([(ADDRESSES[1], up_sighting(promoted, now))]),
@@ -275,10 +244,6 @@ mod tests {
         let follows =
             |step| matches!(step, StartStep::Reply(StartRole::Replica { primary, .. }) if primary == ADDRESSES[1]);
         assert!(follows(step(true)));
-        assert_eq!(
-            step(false),
-            StartStep::Reply(StartRole::Primary { min_replicas: 0 }),
-            "a stray master is repaired"
-        );
+        assert_eq!(step(false), StartStep::Reply(StartRole::Primary { min_replicas: 0 }), "a stray master is repaired");
     }
 }

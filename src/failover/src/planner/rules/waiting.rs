@@ -167,9 +167,7 @@ fn restart_end(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<Instant> 
 /// Whether the keys that an empty replica lacks exist on a disk or on a running member, which would be overwritten as its replica.
 pub(crate) fn do_keys_exist(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
     let group = facts.group;
-    let had_keys = group
-        .primary_member()
-        .is_none_or(|primary| primary.non_empty || !primary.synced);
+    let had_keys = group.primary_member().is_none_or(|primary| primary.non_empty || !primary.synced);
     let runs_with_more = |other: &MemberFacts<'_>| {
         let is_ours = other.record.synced || other.address == group.primary;
         is_ours && facts.accepts_commands(other.address) && other.info.keys > replica.info.keys
@@ -204,10 +202,7 @@ fn may_return_with_more(facts: &Facts<'_>, address: Address) -> bool {
     let is_primary = address == facts.group.primary;
     if !facts.accepts_commands(address) {
         let was_current = facts.group.members.get(&address).is_some_and(Member::has_current_data);
-        let had_it = was_current
-            && facts
-                .state
-                .was_lost_with_primary(facts.input, address, age::lost_at(facts));
+        let had_it = was_current && facts.state.was_lost_with_primary(facts.input, address, age::lost_at(facts));
         return (is_primary || had_it) && !facts.is_gone_with_its_data(address);
     }
     let Some(member) = facts.member(address).filter(|member| !member.info.loading) else {
@@ -218,12 +213,6 @@ fn may_return_with_more(facts: &Facts<'_>, address: Address) -> bool {
         _ if !is_primary => has_keys && member.process == Process::Restarted,
         Link::Master => has_keys || facts.sees_up(address),
         // The demoted primary may replicate from a successor that is not a known member.
-        _ => {
-            has_keys
-                || member
-                    .info
-                    .primary
-                    .is_none_or(|source| !facts.group.has_address(source))
-        }
+        _ => has_keys || member.info.primary.is_none_or(|source| !facts.group.has_address(source)),
     }
 }

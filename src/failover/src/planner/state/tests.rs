@@ -46,16 +46,10 @@ fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
 #[test]
 fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
     let seen = BTreeMap::from([(ADDRESSES[0], up_sighting(healthy_info("a", Role::Primary), Instant(1)))]);
-    let input = PlannerInput {
-        sightings: &seen,
-        ..scene()
-    };
+    let input = PlannerInput { sightings: &seen, ..scene() };
     let mut emptied = healthy_info("restarted", Role::Primary);
     emptied.keys = 0;
-    emptied.lineage = Some(Lineage {
-        replid: "fresh".into(),
-        replid2: None,
-    });
+    emptied.lineage = Some(Lineage { replid: "fresh".into(), replid2: None });
     let mut memory = PlannerState::new(Instant(0));
     memory.observe(&input, Instant(1));
     assert_eq!(memory.emptied_at(), None);
@@ -70,10 +64,7 @@ fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
 fn an_active_replica_that_is_the_recorded_primary_was_not_demoted() {
     let demoted = |takes_writes| {
         let mut memory = PlannerState::new(Instant(0));
-        let read = InstanceInfo {
-            is_active_replica: takes_writes,
-            ..healthy_info("a", Role::Replica)
-        };
+        let read = InstanceInfo { is_active_replica: takes_writes, ..healthy_info("a", Role::Replica) };
         memory.link_opened(ADDRESSES[0], Ok(read), Instant(1));
         memory.observe(&scene(), Instant(1));
         memory.demoted.is_some()

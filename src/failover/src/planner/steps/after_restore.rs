@@ -38,11 +38,7 @@ pub(crate) fn correct(builder: &mut PlanBuilder<'_>, correction: Correction) {
 fn with_later_history(facts: &Facts<'_>, replica: Address) -> BTreeMap<Address, Member> {
     let mut members = with_best_copy(facts, replica, None);
     if let Some((primary, replica)) = facts.primary().zip(facts.member(replica)) {
-        let former = Member {
-            lineage: replica.info.lineage.clone(),
-            non_empty: true,
-            ..primary.record.clone()
-        };
+        let former = Member { lineage: replica.info.lineage.clone(), non_empty: true, ..primary.record.clone() };
         members.insert(primary.address, former);
     }
     members

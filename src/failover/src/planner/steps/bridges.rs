@@ -42,11 +42,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     let wanted = wanted(builder);
     if wanted != builder.group.bridges {
         let (group, on) = builder.target();
-        return builder.propose(Command::Bridge {
-            group,
-            on,
-            bridges: wanted,
-        });
+        return builder.propose(Command::Bridge { group, on, bridges: wanted });
     }
     for bridge in &builder.group.bridges {
         if let Some(Verdict::Down { since }) = builder.sighting(*bridge).map(|seen| seen.verdict)
@@ -117,27 +113,16 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
         return Some(bridge);
     }
     let followers = |bridge: Address| {
-        let follows = |other: &&Address| {
-            builder
-                .info(**other)
-                .is_some_and(|(info, _)| info.primary == Some(bridge))
-        };
+        let follows = |other: &&Address| builder.info(**other).is_some_and(|(info, _)| info.primary == Some(bridge));
         replicas.iter().filter(follows).count()
     };
     // After a partition the replicas return one by one, so give the current bridge time to return before replacing it.
     let is_just_back = |one: &Address| present.is_some() && back_for(builder, *one) < AWAY_MS;
-    let fit = replicas
-        .iter()
-        .copied()
-        .filter(|one| may_pass_on(builder, *one, replicas) && !is_just_back(one));
+    let fit = replicas.iter().copied().filter(|one| may_pass_on(builder, *one, replicas) && !is_just_back(one));
     let next = fit.max_by_key(|one| {
-        let has = builder.member(*one).map(|member| {
-            (
-                member.info.is_streaming(),
-                followers(*one),
-                Extent::received_by(&member.info),
-            )
-        });
+        let has = builder
+            .member(*one)
+            .map(|member| (member.info.is_streaming(), followers(*one), Extent::received_by(&member.info)));
         (has, std::cmp::Reverse(*one))
     });
     // With no eligible successor, drop the bridge if another replica is up: it can replicate from the primary directly.
@@ -174,10 +159,7 @@ fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     if let Verdict::Down { since } = seen.verdict {
         return builder.now.since(since) >= AWAY_MS;
     }
-    if builder
-        .info(builder.group.primary)
-        .is_some_and(|(primary, _)| is_waiting_for_copy(bridge, &primary))
-    {
+    if builder.info(builder.group.primary).is_some_and(|(primary, _)| is_waiting_for_copy(bridge, &primary)) {
         return false;
     }
     builder.info(bridge).is_some_and(|(info, at)| {
@@ -212,9 +194,7 @@ fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]
 
 /// Whether a replica has dropped keys, which its own replicas would then lack too.
 fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    builder
-        .member(address)
-        .is_some_and(|member| missing(builder, member).is_some())
+    builder.member(address).is_some_and(|member| missing(builder, member).is_some())
 }
 
 /// Whether an order takes a replica from its bridge back to the primary.
@@ -248,11 +228,7 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
     }
     if info.primary == Some(bridge) {
         let copies = info.is_syncing_or_loading();
-        return if copies {
-            BridgeAttachment::InProgress
-        } else {
-            BridgeAttachment::Settled
-        };
+        return if copies { BridgeAttachment::InProgress } else { BridgeAttachment::Settled };
     }
     let is_recorded = builder.recorded_process(address).is_some();
     let refused = builder.state.bridge_refused_at.get(&address);
@@ -276,12 +252,7 @@ fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Bri
         }
     }
     let seen_at = builder.sighting(address).and_then(|seen| seen.last_info_at);
-    let OrderLinkStatus::Ready {
-        info,
-        facts_at,
-        reading,
-    } = builder.link(address, &info.run_id)
-    else {
+    let OrderLinkStatus::Ready { info, facts_at, reading } = builder.link(address, &info.run_id) else {
         return BridgeAttachment::InProgress;
     };
     if seen_at.is_some_and(|at| at > facts_at) {
@@ -304,11 +275,7 @@ fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
     let Some((info, _)) = builder.info(bridge).filter(|_| builder.sees_up(bridge)) else {
         return false;
     };
-    let member = builder
-        .group
-        .members
-        .get(&bridge)
-        .filter(|member| member.has_current_data());
+    let member = builder.group.members.get(&bridge).filter(|member| member.has_current_data());
     let is_recorded = member.is_some_and(|member| member.run_id.as_ref() == Some(&info.run_id));
     is_recorded && info.is_streaming() && info.primary == Some(builder.group.primary)
 }
@@ -319,12 +286,7 @@ fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<Ins
     let Some(run_id): Option<RunId> = builder.info(bridge).map(|(info, _)| info.run_id.clone()) else {
         return false;
     };
-    let OrderLinkStatus::Ready {
-        info,
-        facts_at,
-        reading,
-    } = builder.link(bridge, &run_id)
-    else {
+    let OrderLinkStatus::Ready { info, facts_at, reading } = builder.link(bridge, &run_id) else {
         return false;
     };
     let is_related = Kinship::between(replica, &info).is_related();

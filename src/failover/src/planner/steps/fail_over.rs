@@ -30,10 +30,7 @@ const VOTES_SETTLE_MS: DurationMs = 1_000;
 /// Handles a primary that is lost. `cause` says how.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>, cause: Case) {
     let early = outage::before_selection(builder);
-    if early
-        .as_ref()
-        .is_none_or(|early| early.outcome != Remedy::AwaitOperator)
-    {
+    if early.as_ref().is_none_or(|early| early.outcome != Remedy::AwaitOperator) {
         prepare_reinstatement(builder, reinstate::stuck_in_failover(builder));
     }
     if let Some(decision) = early {

@@ -51,28 +51,20 @@ pub(crate) fn unlinked_at(facts: &Facts<'_>, known: &BTreeMap<Address, Unlinked>
         }
         // The link may have been up between two INFOs, so check the replica's own downtime counter. Trust it only while
         // the replica points at the primary: some releases reset it on repointing.
-        let down_ms = info
-            .primary_link_down_ms
-            .filter(|_| info.primary == Some(facts.group.primary));
+        let down_ms = info.primary_link_down_ms.filter(|_| info.primary == Some(facts.group.primary));
         let linked_at = down_ms.map(|ms| at.minus(ms + ROUNDING_MS / 2));
         let offset = info.replica_offset;
         let known = known.get(address).filter(|known| known.offset == offset);
         let since = known.map_or(at, |known| known.since).max(linked_at.unwrap_or_default());
         Some((*address, Unlinked { since, offset }))
     };
-    facts
-        .group
-        .replicas()
-        .filter_map(|(address, _)| since(address))
-        .collect()
+    facts.group.replicas().filter_map(|(address, _)| since(address)).collect()
 }
 
 /// Reads the replicas of a primary whose port is closed, so that its lease runs out during down-after, not after it.
 pub(crate) fn watch_links(builder: &mut PlanBuilder<'_>) {
-    let (Some(watch), Some(primary)) = (
-        builder.state.durability.as_deref(),
-        builder.sighting(builder.group.primary),
-    ) else {
+    let (Some(watch), Some(primary)) = (builder.state.durability.as_deref(), builder.sighting(builder.group.primary))
+    else {
         return;
     };
     let is_linked = |(address, _): (&Address, _)| builder.sees_up(*address) && !watch.unlinked_at.contains_key(address);
@@ -94,11 +86,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
     // A recovery has disconnected the members before its choice.
     if failover.check != DurabilityCheck::All {
         builder.wake_by(builder.now.plus(READ_MS));
-        return if fence_candidate(builder, candidate) {
-            Fencing::Done
-        } else {
-            Fencing::Pending
-        };
+        return if fence_candidate(builder, candidate) { Fencing::Done } else { Fencing::Pending };
     }
     if is_reinstated {
         return Fencing::Done;
@@ -106,10 +94,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
     let checked = confirmed_writes::check(builder, candidate);
     // Streaming replicas overtake each other, so `Behind` is not final yet. Fail early for any other reason, because
     // disconnecting the replicas in vain would block writes on a working primary.
-    if checked
-        .as_ref()
-        .is_err_and(|why| !matches!(why, Unconfirmed::Behind(_)))
-    {
+    if checked.as_ref().is_err_and(|why| !matches!(why, Unconfirmed::Behind(_))) {
         return Fencing::Failed;
     }
     builder.wake_by(builder.now.plus(READ_MS));
@@ -137,10 +122,7 @@ pub(crate) fn fence(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt:
         other.is_some_and(|other| other.vouches && other.progress <= has)
     };
     let others = all.iter().filter(|address| **address != candidate).chain([&candidate]);
-    let unsettled = others
-        .zip(&unlinked)
-        .filter(|(address, since)| since.is_none() || !is_settled(address))
-        .count();
+    let unsettled = others.zip(&unlinked).filter(|(address, since)| since.is_none() || !is_settled(address)).count();
     let are_all_disconnected = unlinked.iter().all(Option::is_some);
     if !are_all_disconnected && unsettled + record.unidentified as usize >= record.required as usize {
         return Fencing::Pending;
@@ -188,11 +170,7 @@ fn is_primary_fenced(
     unlinked: &[Option<Instant>],
 ) -> Fencing {
     let primary = failover.old_primary;
-    let exited = builder
-        .state
-        .durability
-        .as_ref()
-        .and_then(|watch| watch.exited.as_ref());
+    let exited = builder.state.durability.as_ref().and_then(|watch| watch.exited.as_ref());
     // `cfgserver run` starts the next process as a replica.
     if exited.is_some() && exited == record.process.as_ref() {
         return Fencing::Done;
@@ -204,36 +182,18 @@ fn is_primary_fenced(
             return Fencing::Done;
         }
         if !info.needs_replicas {
-            builder.order_with_backoff(
-                (primary, &info.run_id),
-                Order::Require {
-                    replicas: record.minimum.max(1),
-                },
-            );
+            builder.order_with_backoff((primary, &info.run_id), Order::Require { replicas: record.minimum.max(1) });
         }
     }
-    let required = record
-        .required
-        .max(defects::is_on(Mutation::LonePrimaryReplaced).into());
+    let required = record.required.max(defects::is_on(Mutation::LonePrimaryReplaced).into());
     if required == 0 {
-        return if is_reachable {
-            Fencing::Pending
-        } else {
-            Fencing::Failed
-        };
+        return if is_reachable { Fencing::Pending } else { Fencing::Failed };
     }
     let has_ended = |builder: &mut PlanBuilder<'_>, since: Instant| {
         defects::is_on(Mutation::LeaseNotAwaited) || builder.is_due(since.plus(LEASE_MS))
     };
-    let counting = unlinked
-        .iter()
-        .filter(|since| !since.is_some_and(|since| has_ended(builder, since)))
-        .count();
-    if counting + (record.unidentified as usize) < required as usize {
-        Fencing::Done
-    } else {
-        Fencing::Pending
-    }
+    let counting = unlinked.iter().filter(|since| !since.is_some_and(|since| has_ended(builder, since))).count();
+    if counting + (record.unidentified as usize) < required as usize { Fencing::Done } else { Fencing::Pending }
 }
 
 /// Fences the candidates of a switchover while the primary still accepts writes. Returns whether to wait for that.
@@ -298,15 +258,9 @@ fn unlinked_since(builder: &PlanBuilder<'_>, address: Address) -> Option<Instant
 
 /// Returns the INFO on an instance's order connection, if it is recent and no order is pending. Otherwise asks for it.
 fn fresh_info(builder: &mut PlanBuilder<'_>, address: Address) -> Option<Arc<InstanceInfo>> {
-    let (latest, _) = builder
-        .info(address)
-        .filter(|_| !builder.order_in_flight(address) && !builder.has_order_for(address))?;
-    let OrderLinkStatus::Ready {
-        info,
-        facts_at,
-        reading,
-    } = builder.link(address, &latest.run_id)
-    else {
+    let (latest, _) =
+        builder.info(address).filter(|_| !builder.order_in_flight(address) && !builder.has_order_for(address))?;
+    let OrderLinkStatus::Ready { info, facts_at, reading } = builder.link(address, &latest.run_id) else {
         return None;
     };
     let age_ms = builder.now.since(facts_at);

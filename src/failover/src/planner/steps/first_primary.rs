@@ -63,9 +63,7 @@ fn add_source(builder: &mut PlanBuilder<'_>, replica: &InstanceInfo) -> Option<C
         let members = BTreeMap::from([(address, Member::default())]);
         return (is_free(&address) && !known.has_address(address)).then_some(Command::Learn { group, on, members });
     }
-    let host = HostName::new(&replica.primary_host)
-        .ok()
-        .filter(|_| elsewhere.resolves_names())?;
+    let host = HostName::new(&replica.primary_host).ok().filter(|_| elsewhere.resolves_names())?;
     let address = host_names::address_of(builder, &host, replica.primary_port).filter(is_free)?;
     let is_unnamed = !known.hosts.contains_key(&address) && !known.other_addresses.contains_key(&address);
     let hosts = BTreeMap::from([(address, host)]);

@@ -79,16 +79,11 @@ pub(crate) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
     let mut hosts = BTreeMap::new();
     for line in info.named_replicas.iter().take(room) {
         let unknown_at = |address: &Address| !builder.group.hosts.contains_key(address);
-        let found = builder
-            .state
-            .lookup(&line.host, line.port)
-            .and_then(|lookup| lookup.found.clone());
+        let found = builder.state.lookup(&line.host, line.port).and_then(|lookup| lookup.found.clone());
         let ips = found.map(|found| found.ips).unwrap_or_default();
         let addresses = ips.into_iter().filter_map(|ip| Address::new(ip, line.port).ok());
         let addresses: Vec<Address> = addresses.filter(unknown_at).collect();
-        let member = addresses
-            .iter()
-            .find(|address| builder.group.members.contains_key(address));
+        let member = addresses.iter().find(|address| builder.group.members.contains_key(address));
         let chosen = member.or(addresses.first()).copied();
         let elsewhere = |address: &Address| builder.input.fleet.address(builder.group.id, *address).is_some();
         match chosen.filter(|address| !elsewhere(address)) {

@@ -106,10 +106,7 @@ mod tests {
     const NOW: Instant = Instant(100_000);
     const PRIMARY: Address = ADDRESSES[0];
     const ABROAD: Address = ADDRESSES[1];
-    const KEEPER: Address = Address {
-        port: 6_390,
-        ..ADDRESSES[2]
-    };
+    const KEEPER: Address = Address { port: 6_390, ..ADDRESSES[2] };
 
     struct Regions(&'static str);
 
@@ -132,12 +129,7 @@ mod tests {
         (replica.primary, replica.primary_link_up) = (Some(KEEPER), false);
         (replica.primary_host, replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         let sightings = BTreeMap::from([(ABROAD, up_sighting(replica, NOW))]);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            fleet: &Regions("nj"),
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, fleet: &Regions("nj"), ..scene() };
         let refused = |ms| refused(&input, &[(ABROAD, NOW.minus(ms))].into(), NOW).count();
         assert_eq!((refused(UNLINKED_MS - 1), refused(UNLINKED_MS)), (0, 1));
     }
@@ -164,11 +156,7 @@ mod tests {
         memory.info_read(ABROAD, Ok(replica.clone()), NOW);
         let last = SentOrder {
             run_id: cfgserver_model::RunId::new("a"),
-            order: Order::ReplicaOf {
-                primary: KEEPER,
-                host: None,
-                disconnect_clients: false,
-            },
+            order: Order::ReplicaOf { primary: KEEPER, host: None, disconnect_clients: false },
             at: Instant(0),
             epoch: None,
             answer: Some(Ok(None)),
@@ -178,20 +166,12 @@ mod tests {
             (PRIMARY, up_sighting(healthy_info("a", Role::Primary), NOW)),
             (ABROAD, up_sighting(replica, NOW)),
         ]);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            fleet: &Regions(region),
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, fleet: &Regions(region), ..scene() };
         let facts = Facts::new(&input, &memory, NOW);
         let mut builder = PlanBuilder::new(&facts);
         plan(&mut builder);
         let order = |action| match action {
-            Action::Order {
-                order: Order::ReplicaOf { primary, .. },
-                ..
-            } => Some(primary),
+            Action::Order { order: Order::ReplicaOf { primary, .. }, .. } => Some(primary),
             _ => None,
         };
         builder.finish().actions.into_iter().find_map(order)
@@ -209,22 +189,10 @@ mod tests {
             (info.primary_host, info.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         };
         assert_eq!(ordered("nj", Some(KEEPER), follows), None, "it does already");
-        assert_eq!(
-            ordered("nj", None, follows),
-            Some(PRIMARY),
-            "the keeper is none any more"
-        );
+        assert_eq!(ordered("nj", None, follows), Some(PRIMARY), "the keeper is none any more");
         let off = |keeper, change| ordered_while(AutoFailover::Off, "nj", keeper, change);
-        assert_eq!(
-            off(None, follows),
-            Some(PRIMARY),
-            "the primary may need it for its writes"
-        );
+        assert_eq!(off(None, follows), Some(PRIMARY), "the primary may need it for its writes");
         assert_eq!(off(Some(KEEPER), follows), None);
-        assert_eq!(
-            off(Some(KEEPER), |_| {}),
-            None,
-            "nothing else changes while failover is off"
-        );
+        assert_eq!(off(Some(KEEPER), |_| {}), None, "nothing else changes while failover is off");
     }
 }

@@ -27,10 +27,7 @@ pub fn eligible_replicas(input: &PlannerInput<'_>, now: Instant) -> BTreeSet<Add
     let mut group = input.group.clone();
     let changes = record_members::changed_members(&mut PlanBuilder::new(&Facts::new(input, &memory, now)));
     group.members.extend(changes);
-    let input = PlannerInput {
-        group: &group,
-        ..*input
-    };
+    let input = PlannerInput { group: &group, ..*input };
     let unfit = select(&input, &memory, SelectionPurpose::Outage, now).ineligible;
     let replicas = group.replicas().map(|(address, _)| *address);
     replicas.filter(|address| !unfit.contains_key(address)).collect()
@@ -56,11 +53,7 @@ mod tests {
         let mut info = healthy_info("b", Role::Replica);
         change(&mut info);
         let seen = up_sighting(info, NOW);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &BTreeMap::from([(ADDRESSES[1], seen)]),
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &BTreeMap::from([(ADDRESSES[1], seen)]), ..scene() };
         let fit = eligible_replicas(&input, NOW);
         assert!(!fit.contains(&ADDRESSES[2]), "this replica was never seen");
         fit.contains(&ADDRESSES[1])

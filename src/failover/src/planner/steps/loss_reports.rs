@@ -20,9 +20,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     let members = || group.replicas().filter(|(_, member)| member.quarantine.is_none());
     let report = members().find_map(|(address, _)| {
-        let (info, _) = builder
-            .info(*address)
-            .filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
+        let (info, _) =
+            builder.info(*address).filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
         let (primary, _) = builder
             .info(group.primary)
             .filter(|(primary, _)| primary.role == Role::Primary && builder.state.suspect_primary.is_none())?;
@@ -51,10 +50,7 @@ fn unknown_loss(builder: &PlanBuilder<'_>, (instance, run_id): (Address, &RunId)
     LostWrites {
         instance,
         at: builder.input.times.wall,
-        loss: WriteLoss::Unknown {
-            why: why.into(),
-            bytes_max: None,
-        },
+        loss: WriteLoss::Unknown { why: why.into(), bytes_max: None },
         saved: None,
         kept: None,
         switch: None,
@@ -79,10 +75,7 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
     } else {
         "it restarted with less data, and no replica could take over"
     };
-    report(
-        builder,
-        unknown_loss(builder, (builder.group.primary, &suspect.run_id), why),
-    )
+    report(builder, unknown_loss(builder, (builder.group.primary, &suspect.run_id), why))
 }
 
 /// Returns the report on a primary whose file has made it a replica of `master`. Redis resyncs at once, whichever
@@ -93,10 +86,7 @@ pub(crate) fn primary_restarted_as_replica(builder: &PlanBuilder<'_>, master: Ad
         return None;
     }
     let why = format!("its redis.conf made it restart as a replica of {master}, which may have had less");
-    report(
-        builder,
-        unknown_loss(builder, (primary.address, &primary.info.run_id), &why),
-    )
+    report(builder, unknown_loss(builder, (primary.address, &primary.info.run_id), &why))
 }
 
 fn report(builder: &PlanBuilder<'_>, lost: LostWrites) -> Option<Command> {

@@ -29,9 +29,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if matches!(fail_over::demotion(builder), DemotionStatus::Yes) && fail_over::adopts_source_of_primary(builder) {
         return;
     }
-    let has_restarted = builder
-        .primary()
-        .is_some_and(|primary| primary.process == Process::Restarted);
+    let has_restarted = builder.primary().is_some_and(|primary| primary.process == Process::Restarted);
     if has_restarted || builder.state.blocked_since().is_some() {
         builder.note(Case::FailoverOff);
     }

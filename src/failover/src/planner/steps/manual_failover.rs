@@ -84,15 +84,8 @@ pub fn plan_manual_failover(
         .map(Action::OpenLink)
         .collect();
     if let Some(twin) = options.twin {
-        let twin = SplitCandidate {
-            address: twin,
-            run_id: fit(&facts, SelectionPurpose::Twin, twin)?,
-        };
-        actions.extend(
-            memory
-                .lacks_link(twin.address, now)
-                .then_some(Action::OpenLink(twin.address)),
-        );
+        let twin = SplitCandidate { address: twin, run_id: fit(&facts, SelectionPurpose::Twin, twin)? };
+        actions.extend(memory.lacks_link(twin.address, now).then_some(Action::OpenLink(twin.address)));
         actions.push(Action::Propose(Command::OpenSplit {
             group: input.group.id,
             on: input.group.version,
@@ -118,9 +111,7 @@ pub fn plan_manual_failover(
         silent_ms: None,
         candidate,
         run_id,
-        check: options
-            .after_exit
-            .unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
+        check: options.after_exit.unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
         gap_ms: age::accepted_gap_ms(&facts, candidate),
     }));
     Ok(actions)

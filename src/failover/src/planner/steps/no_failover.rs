@@ -70,11 +70,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
 
 /// Nodes also vote Down for a primary that answers as a replica.
 fn cause_of_outage(facts: &Facts<'_>) -> Case {
-    if facts.demoted_primary().is_some() {
-        Case::PrimaryDemoted
-    } else {
-        Case::PrimaryDown
-    }
+    if facts.demoted_primary().is_some() { Case::PrimaryDemoted } else { Case::PrimaryDown }
 }
 
 /// Mode `observe`: sends no orders, publishes outages, and adopts external switches.

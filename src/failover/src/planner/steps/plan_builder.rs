@@ -109,10 +109,7 @@ impl<'a> PlanBuilder<'a> {
 
     /// Whether the plan already proposes a log command.
     pub(crate) fn has_proposal(&self) -> bool {
-        self.plan
-            .actions
-            .iter()
-            .any(|action| matches!(action, Action::Propose(_)))
+        self.plan.actions.iter().any(|action| matches!(action, Action::Propose(_)))
     }
 
     pub(crate) fn act(&mut self, action: Action) {
@@ -134,12 +131,7 @@ impl<'a> PlanBuilder<'a> {
         let (group, on) = self.target();
         if let Some(master) = self.facts.member(primary) {
             let proof = SwitchProof::of(&master.info);
-            self.propose(Command::Adopt {
-                group,
-                on,
-                primary,
-                proof,
-            });
+            self.propose(Command::Adopt { group, on, primary, proof });
         }
     }
 
@@ -160,11 +152,7 @@ impl<'a> PlanBuilder<'a> {
         if self.order_in_flight(address) {
             return self.record_defect("one order to an instance at a time");
         }
-        self.act(Action::Order {
-            address,
-            run_id: run_id.clone(),
-            order,
-        });
+        self.act(Action::Order { address, run_id: run_id.clone(), order });
     }
 
     /// Sends an order, unless the instance has another one pending or has just had this one.
@@ -202,26 +190,16 @@ impl<'a> PlanBuilder<'a> {
     /// Builds the order to replicate from `source`.
     pub(crate) fn replicaof_order(&self, source: Address, disconnect_clients: bool) -> Order {
         let place = self.group.endpoint(source, self.input.fleet.naming());
-        Order::ReplicaOf {
-            primary: place.address,
-            host: place.host,
-            disconnect_clients,
-        }
+        Order::ReplicaOf { primary: place.address, host: place.host, disconnect_clients }
     }
 
     /// Returns the state of the order connection to process `run_id`, and plans to open it if
     /// necessary.
     pub(crate) fn link(&mut self, address: Address, run_id: &RunId) -> OrderLinkStatus {
         match self.state.links.get(&address) {
-            Some(OrderLinkState::Open {
-                info,
-                facts_at,
-                reading,
-            }) if info.run_id == *run_id => OrderLinkStatus::Ready {
-                info: info.clone(),
-                facts_at: *facts_at,
-                reading: *reading,
-            },
+            Some(OrderLinkState::Open { info, facts_at, reading }) if info.run_id == *run_id => {
+                OrderLinkStatus::Ready { info: info.clone(), facts_at: *facts_at, reading: *reading }
+            }
             Some(OrderLinkState::Open { facts_at, .. }) => {
                 // The probe notices a restart first, so this connection may still lead to the old process. Reopen it.
                 if self.probed_since(address, *facts_at, run_id) {
@@ -254,20 +232,15 @@ impl<'a> PlanBuilder<'a> {
 
     /// Returns the last INFO on a member's order connection, and when it was read, if that connection is idle. Otherwise opens it.
     pub(crate) fn idle_link(&mut self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
-        let run_id = self
-            .recorded_process(address)
-            .filter(|_| self.accepts_commands(address) && !self.is_busy(address))?;
+        let run_id =
+            self.recorded_process(address).filter(|_| self.accepts_commands(address) && !self.is_busy(address))?;
         if let Some(OrderLinkState::Failed { at, .. }) = self.state.links.get(&address)
             && !self.is_due(at.plus(REOPEN_MS))
         {
             return None;
         }
         match self.link(address, &run_id) {
-            OrderLinkStatus::Ready {
-                info,
-                facts_at,
-                reading: false,
-            } => Some((info, facts_at)),
+            OrderLinkStatus::Ready { info, facts_at, reading: false } => Some((info, facts_at)),
             _ => None,
         }
     }
@@ -332,9 +305,6 @@ impl<'a> PlanBuilder<'a> {
 
     /// Whether an order to the instance is awaiting its reply. No other may be sent meanwhile.
     pub(crate) fn order_in_flight(&self, address: Address) -> bool {
-        self.state
-            .orders
-            .get(&address)
-            .is_some_and(|order| order.answer.is_none())
+        self.state.orders.get(&address).is_some_and(|order| order.answer.is_none())
     }
 }

@@ -127,10 +127,7 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     let newest = builder.member(candidate);
     // The candidate may have resynced since it was selected, as from a primary that came back empty while the order was delayed.
     let is_candidate = |member: &&MemberFacts<'_>| member.info.run_id == failover.candidate_run_id;
-    if newest
-        .filter(is_candidate)
-        .is_some_and(|member| has_other_data(builder.group, member.record, &member.info))
-    {
+    if newest.filter(is_candidate).is_some_and(|member| has_other_data(builder.group, member.record, &member.info)) {
         return CandidateStatus::Lost("copied other data".into());
     }
     // Redis discards the candidate's data when it loads the RDB of a full resync.
@@ -138,11 +135,8 @@ fn candidate_state(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
         return CandidateStatus::Lost("loading its data".into());
     }
     match builder.link(candidate, &failover.candidate_run_id) {
-        OrderLinkStatus::Ready {
-            info,
-            facts_at,
-            reading,
-        } if info_is_too_old(builder, candidate)
+        OrderLinkStatus::Ready { info, facts_at, reading }
+            if info_is_too_old(builder, candidate)
             // The order guard would hold the order back for this INFO, although the probe has a newer one.
             || has_given_up_its_data(builder.group, candidate, &info)
             || order_was_held_back(&last, facts_at) =>
@@ -238,12 +232,7 @@ fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, info: &InstanceI
         return builder.record_defect("only the committed process completes a promotion");
     }
     let (group, on) = builder.target();
-    builder.propose(Command::CompletePromotion {
-        group,
-        on,
-        epoch: failover.epoch,
-        proof: SwitchProof::of(info),
-    });
+    builder.propose(Command::CompletePromotion { group, on, epoch: failover.epoch, proof: SwitchProof::of(info) });
 }
 
 fn is_other_process(failover: &Failover, info: &InstanceInfo) -> bool {
@@ -256,9 +245,7 @@ fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &Failover
         return coordinated::expire(builder, failover, attempt);
     }
     let lease_ms = if builder.group.manages_minimum() { LEASE_MS } else { 0 };
-    let deadline = attempt
-        .entered_at
-        .plus(builder.group.config.failover_timeout_ms.saturating_add(lease_ms));
+    let deadline = attempt.entered_at.plus(builder.group.config.failover_timeout_ms.saturating_add(lease_ms));
     if builder.now >= deadline {
         abort(builder, failover, FailoverAbortReason::Timeout);
     } else {

@@ -42,18 +42,11 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &B
     let reached = reached(builder, steps);
     if !reached.is_empty() {
         let (group, on) = builder.target();
-        builder.propose(Command::Reconfigured {
-            group,
-            on,
-            epoch: failover.epoch,
-            steps: reached.clone(),
-        });
+        builder.propose(Command::Reconfigured { group, on, epoch: failover.epoch, steps: reached.clone() });
     }
     let now_at = |address: &Address, step: ReconfStep| reached.get(address).copied().unwrap_or(step);
-    let steps: BTreeMap<Address, ReconfStep> = steps
-        .iter()
-        .map(|(address, step)| (*address, now_at(address, *step)))
-        .collect();
+    let steps: BTreeMap<Address, ReconfStep> =
+        steps.iter().map(|(address, step)| (*address, now_at(address, *step))).collect();
     // Repoint nothing while the new primary is suspect: a replica with more data would lose it in the resync.
     if builder.group.config.mode == GroupMode::Manage && !restarted_primary::is_outdone(builder) {
         reconfigure_old_primary(builder, failover, &steps);
@@ -93,10 +86,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     }
     // An old primary that stepped down may already replicate, but still needs the order that disconnects its clients.
     let order = follow_order(builder, address);
-    let no_follow_order = !matches!(
-        order,
-        ReconfigureOrderStatus::Accepted { .. } | ReconfigureOrderStatus::Refused
-    );
+    let no_follow_order = !matches!(order, ReconfigureOrderStatus::Accepted { .. } | ReconfigureOrderStatus::Refused);
     if step == ReconfStep::Waiting && no_follow_order && stepped_down(builder, address) {
         return step;
     }
@@ -249,13 +239,9 @@ fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
         return true;
     };
     let seen = builder.info(address).map(|(info, _)| info);
-    let is_left_alone = seen
-        .as_ref()
-        .is_some_and(|info| is_in_remote_promotion(builder.input, address, info));
+    let is_left_alone = seen.as_ref().is_some_and(|info| is_in_remote_promotion(builder.input, address, info));
     // Loading can take longer than failover-timeout. A repair attaches the member afterwards.
-    let is_starting = seen
-        .as_ref()
-        .is_some_and(|info| info.loading && member.was_restarted(info));
+    let is_starting = seen.as_ref().is_some_and(|info| info.loading && member.was_restarted(info));
     let process = seen.map(|info| info.run_id.clone()).or_else(|| member.run_id.clone());
     let is_primary = process.is_some_and(|run_id| is_primary_itself(builder.group, &run_id));
     member.quarantine.is_some() || is_left_alone || is_starting || is_primary || builder.is_unreachable(address)
@@ -288,19 +274,13 @@ fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, step
     };
     // A replica whose reply was lost may already be syncing, so it keeps its slot and gets the order again.
     let in_doubt = |address: Address, step: ReconfStep| {
-        let maybe_done = matches!(
-            follow_order(builder, address),
-            ReconfigureOrderStatus::Failed { maybe_done: true, .. }
-        );
+        let maybe_done =
+            matches!(follow_order(builder, address), ReconfigureOrderStatus::Failed { maybe_done: true, .. });
         maybe_done && step == ReconfStep::Waiting && !unreachable(builder, address)
     };
-    let again: Vec<Address> = replicas()
-        .filter(|(address, step)| in_doubt(**address, **step))
-        .map(|(address, _)| *address)
-        .collect();
-    let busy = replicas()
-        .filter(|(address, step)| in_progress(**address, **step))
-        .count();
+    let again: Vec<Address> =
+        replicas().filter(|(address, step)| in_doubt(**address, **step)).map(|(address, _)| *address).collect();
+    let busy = replicas().filter(|(address, step)| in_progress(**address, **step)).count();
     let mut slots = (builder.group.config.parallel_syncs.max(1) as usize).saturating_sub(busy);
     let waiting: Vec<(Address, ReconfStep)> = replicas()
         .filter(|(address, step)| **step == ReconfStep::Waiting && !in_progress(**address, **step))
@@ -343,9 +323,7 @@ fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Addr
     let Some(run_id) = builder.recorded_process(address) else {
         return false;
     };
-    let is_master = builder
-        .info(address)
-        .is_some_and(|(info, _)| info.role == Role::Primary);
+    let is_master = builder.info(address).is_some_and(|(info, _)| info.role == Role::Primary);
     let was_primary = address == failover.old_primary || is_master;
     order_replicaof(builder, (address, &run_id), builder.group.primary, was_primary)
 }
@@ -353,10 +331,7 @@ fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Addr
 /// Ends the failover when all replicas are settled, the time is over, the new primary is down, lost its data or is a
 /// replica again, or no orders may be sent any more.
 fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
-    let deadline = builder
-        .attempt()
-        .entered_at
-        .plus(builder.group.config.failover_timeout_ms);
+    let deadline = builder.attempt().entered_at.plus(builder.group.config.failover_timeout_ms);
     let settled = |(address, step): (&Address, &ReconfStep)| {
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
@@ -368,12 +343,7 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
         return builder.wake_by(deadline);
     }
     let (group, on) = builder.target();
-    builder.propose(Command::EndFailover {
-        group,
-        on,
-        epoch: failover.epoch,
-        timed_out: !all_settled,
-    });
+    builder.propose(Command::EndFailover { group, on, epoch: failover.epoch, timed_out: !all_settled });
 }
 
 /// Whether the new primary has to be replaced in turn.
@@ -392,17 +362,11 @@ fn watch_progress(builder: &mut PlanBuilder<'_>, steps: &BTreeMap<Address, Recon
         ReconfStep::Waiting => has_the_only_keys(builder, address),
         ReconfStep::Done | ReconfStep::GivenUp => false,
     };
-    let any = steps
-        .iter()
-        .any(|(address, step)| moving(*address, *step) && !unreachable(builder, *address));
+    let any = steps.iter().any(|(address, step)| moving(*address, *step) && !unreachable(builder, *address));
     if !any {
         return;
     }
-    let asked_at = builder
-        .state
-        .info_asked_at
-        .unwrap_or_default()
-        .max(builder.attempt().entered_at);
+    let asked_at = builder.state.info_asked_at.unwrap_or_default().max(builder.attempt().entered_at);
     let due = asked_at.plus(REFRESH_MS);
     if builder.now >= due {
         builder.act(Action::RefreshInfo);

@@ -80,11 +80,7 @@ fn is_new_copy(group: &Group, address: Address, updated: &Member) -> bool {
 /// needed. The state accepts only such a member as a candidate, and its data becomes the group's.
 pub(crate) fn accept_as_candidate(facts: &Facts<'_>, address: Address) -> Option<Command> {
     let member = facts.member(address)?;
-    let accepted = Member {
-        quarantine: None,
-        joining: false,
-        ..member.accepted_record(Some(StaleReason::Restarted))
-    };
+    let accepted = Member { quarantine: None, joining: false, ..member.accepted_record(Some(StaleReason::Restarted)) };
     let is_recorded = member.process == Process::Recorded && member.record.quarantine.is_none();
     // Nothing else records the ids that the primary has got as a replica, or from a promotion in vain.
     let is_outdated = address == facts.group.primary && member.record.lineage != accepted.lineage;
@@ -159,11 +155,7 @@ fn copies_before_restarted_primary(group: &Group, changes: &mut BTreeMap<Address
         let before = group.primary_member().and_then(|member| member.run_id.as_ref());
         before.is_some() && before != updated.run_id.as_ref()
     });
-    if is_restarted
-        && changes
-            .iter()
-            .any(|(address, updated)| is_new_copy(group, *address, updated))
-    {
+    if is_restarted && changes.iter().any(|(address, updated)| is_new_copy(group, *address, updated)) {
         changes.remove(&group.primary);
     }
 }
@@ -201,18 +193,12 @@ fn member_by_info(facts: &Facts<'_>, member: &MemberFacts<'_>) -> Option<Member>
     let mut updated = Member {
         synced,
         joining: record.joining && !synced,
-        old: marks::stale_mark(facts, member)
-            .filter(|_| synced)
-            .or(marks::stale_mark_of_master(member)),
+        old: marks::stale_mark(facts, member).filter(|_| synced).or(marks::stale_mark_of_master(member)),
         promoted: is_promoted(facts.input, member.address, record, info),
         ..as_observed(facts, member)
     };
     // Record file paths only if the instance replicates from the group: an empty server may be unrelated.
-    if !synced
-        && !info
-            .primary
-            .is_some_and(|source| is_source_of(facts.group, facts.input.fleet, source))
-    {
+    if !synced && !info.primary.is_some_and(|source| is_source_of(facts.group, facts.input.fleet, source)) {
         updated.files = record.files.clone();
     }
     Some(updated)
@@ -267,17 +253,11 @@ fn primary_by_info(facts: &Facts<'_>, primary: &MemberFacts<'_>) -> Option<Membe
     let record = primary.record;
     // Only lift the quarantine: the new process must be compared with the replicas before it is recorded.
     if record.quarantine.is_some() && primary.process == Process::Restarted {
-        return Some(Member {
-            quarantine: None,
-            ..record.clone()
-        });
+        return Some(Member { quarantine: None, ..record.clone() });
     }
     // Keep the stale mark until the failover ends: only then is it decided whether another instance has more data.
     let is_open = facts.group.failover.is_some() && primary.process == Process::Recorded;
-    Some(Member {
-        old: record.old.filter(|_| is_open),
-        ..as_observed(facts, primary)
-    })
+    Some(Member { old: record.old.filter(|_| is_open), ..as_observed(facts, primary) })
 }
 
 /// Records a primary that has become a replica only if it has not synced since: it may have to be reinstated. After
@@ -332,10 +312,8 @@ fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Membe
     let Some((info, at)) = builder.info(primary) else {
         return false;
     };
-    let quarantined = changes
-        .get(&primary)
-        .or(builder.group.primary_member())
-        .is_some_and(|member| member.quarantine.is_some());
+    let quarantined =
+        changes.get(&primary).or(builder.group.primary_member()).is_some_and(|member| member.quarantine.is_some());
     if !builder.sees_up(primary) || info.role != Role::Primary || quarantined {
         return false;
     }
@@ -360,9 +338,7 @@ fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
     let since = memory.forgotten_until.unwrap_or_default().max(memory.took_over_at);
     let sources = group.replicas().filter_map(|(address, _)| builder.info(*address));
     let sources = sources.filter(|(info, at)| info.primary == Some(group.primary) && *at >= since);
-    sources
-        .flat_map(|(info, _)| there(&info).cloned().collect::<Vec<_>>())
-        .collect()
+    sources.flat_map(|(info, _)| there(&info).cloned().collect::<Vec<_>>()).collect()
 }
 
 /// Returns the listed replicas that still acknowledge. One that has left the group may be shut

@@ -22,26 +22,15 @@ const READ_MS: DurationMs = 500;
 /// Plans the next step for a group whose primary has restarted. Returns whether other planning has to wait.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     let facts = builder.facts;
-    let since = facts
-        .state
-        .durability
-        .as_deref()
-        .and_then(|watch| watch.restarted_since);
-    let Some((record, since)) = facts
-        .group
-        .active_durability()
-        .zip(since)
-        .filter(|_| needs_recovery(facts))
-    else {
+    let since = facts.state.durability.as_deref().and_then(|watch| watch.restarted_since);
+    let Some((record, since)) = facts.group.active_durability().zip(since).filter(|_| needs_recovery(facts)) else {
         return false;
     };
     builder.open_links_early();
     builder.refresh_info_since(since.max(facts.now.minus(READ_MS - 1)));
     builder.wake_by(facts.now.plus(READ_MS));
     // An earlier INFO may be from before the primary's promotion, and of its process before that.
-    let Some(primary) = facts
-        .primary()
-        .filter(|primary| primary.read_at >= since && !address_in_doubt(facts, primary))
+    let Some(primary) = facts.primary().filter(|primary| primary.read_at >= since && !address_in_doubt(facts, primary))
     else {
         return true;
     };
@@ -55,11 +44,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
     if builder.has_proposal() {
         return true;
     }
-    let selection = if facts.input.is_failover_off() {
-        Selection::default()
-    } else {
-        choose(facts, SelectionPurpose::Outage)
-    };
+    let selection =
+        if facts.input.is_failover_off() { Selection::default() } else { choose(facts, SelectionPurpose::Outage) };
     let Decision { case, outcome } = recovery::decide(facts, primary, &selection);
     let decision = match outcome {
         Recovery::Promote(candidate) => case.so(Some(candidate)),
@@ -112,10 +98,6 @@ fn open(builder: &mut PlanBuilder<'_>, candidate: Address) {
         DurabilityCheck::Recovery
     };
     // While automatic failover is off, it is the operator who has chosen the primary.
-    let kind = if builder.input.is_failover_off() {
-        FailoverKind::Operator
-    } else {
-        FailoverKind::Automatic
-    };
+    let kind = if builder.input.is_failover_off() { FailoverKind::Operator } else { FailoverKind::Automatic };
     fail_over::open_with_check(builder, kind, (candidate, info.run_id.clone()), check);
 }

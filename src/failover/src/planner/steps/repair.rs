@@ -54,9 +54,7 @@ pub(crate) fn observe(
 ) {
     let deviating = deviating_members(input, now);
     wrong_since.retain(|address, _| {
-        let order = orders
-            .get(address)
-            .filter(|order| !matches!(order.answer, Some(Err(_))));
+        let order = orders.get(address).filter(|order| !matches!(order.answer, Some(Err(_))));
         deviating.contains(address) || order.is_some_and(|order| is_repair(order, input.group.primary, now))
     });
     for address in deviating {
@@ -135,12 +133,8 @@ fn is_refused(input: &PlannerInput<'_>, address: Address, bridge: Address, info:
 }
 
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
-    let deviating: Vec<(Address, Instant)> = builder
-        .state
-        .wrong_since
-        .iter()
-        .map(|(at, since)| (*at, *since))
-        .collect();
+    let deviating: Vec<(Address, Instant)> =
+        builder.state.wrong_since.iter().map(|(at, since)| (*at, *since)).collect();
     if deviating.is_empty() || builder.group.failover.is_some() {
         return;
     }
@@ -162,12 +156,7 @@ fn free_slots(builder: &PlanBuilder<'_>) -> usize {
         let synced = builder.info(*address).is_some_and(|(info, _)| info.primary_link_up);
         builder.now.since(*at) < REPAIR_MS && !synced
     };
-    let busy = builder
-        .state
-        .repaired_at
-        .iter()
-        .filter(|(address, at)| copying(address, at))
-        .count();
+    let busy = builder.state.repaired_at.iter().filter(|(address, at)| copying(address, at)).count();
     (builder.group.config.parallel_syncs.max(1) as usize).saturating_sub(busy)
 }
 
@@ -185,10 +174,7 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     if builder.input.is_failover_off() && !would_reconnect {
         return;
     }
-    if builder
-        .member(address)
-        .is_some_and(|member| member.identity.is_unrelated())
-    {
+    if builder.member(address).is_some_and(|member| member.identity.is_unrelated()) {
         return;
     }
     let due = due(builder, address, deviation, since, &info);
@@ -219,11 +205,7 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
 /// would have reconnected without an order.
 fn follows_former_address(group: &Group, info: &InstanceInfo) -> bool {
     let former = group.external_upstream(info).filter(|_| !info.primary_link_up);
-    let mut moves = group
-        .switches
-        .iter()
-        .rev()
-        .take_while(|switch| group.former_primary_of(switch) == group.primary);
+    let mut moves = group.switches.iter().rev().take_while(|switch| group.former_primary_of(switch) == group.primary);
     former.is_some_and(|former| moves.any(|switch| switch.from == former))
 }
 
@@ -238,31 +220,17 @@ enum RepairReply {
 /// Handles the reply to the order of a repair: a success is committed, so that every node publishes the event.
 fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> RepairReply {
     let primary = builder.group.primary;
-    let Some(memory) = builder
-        .state
-        .orders
-        .get(&address)
-        .filter(|memory| memory.epoch.is_none())
-    else {
+    let Some(memory) = builder.state.orders.get(&address).filter(|memory| memory.epoch.is_none()) else {
         return RepairReply::None;
     };
-    let Order::ReplicaOf {
-        disconnect_clients: was_primary,
-        ..
-    } = memory.order
-    else {
+    let Order::ReplicaOf { disconnect_clients: was_primary, .. } = memory.order else {
         return RepairReply::None;
     };
     match &memory.answer {
         Some(Ok(_)) if is_repair(memory, primary, builder.now) => {
             if !builder.has_proposal() {
                 let (group, on) = builder.target();
-                builder.propose(Command::Repaired {
-                    group,
-                    on,
-                    member: address,
-                    was_primary,
-                });
+                builder.propose(Command::Repaired { group, on, member: address, was_primary });
                 builder.refresh_info_since(builder.now);
             }
             RepairReply::Handled
@@ -302,13 +270,7 @@ fn due(
         Deviation::WrongPrimary if builder.group.replicates_from_keeper(info) => keepers::UNLINKED_MS,
         // Repair a bridge at once, because other replicas depend on it.
         Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,
-        Deviation::WrongPrimary
-            if info
-                .primary
-                .is_some_and(|followed| was_primary(builder.group, followed)) =>
-        {
-            0
-        }
+        Deviation::WrongPrimary if info.primary.is_some_and(|followed| was_primary(builder.group, followed)) => 0,
         Deviation::WrongPrimary => WRONG_PRIMARY_MS,
     };
     let repaired = builder.state.repaired_at.get(&address);
@@ -343,11 +305,7 @@ mod tests {
         let lineage = info.lineage.as_mut().unwrap();
         lineage.replid = replid.into();
         lineage.replid2 = replid2.map(Into::into);
-        let input = PlannerInput {
-            group: &group,
-            fleet: &OtherGroup,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, fleet: &OtherGroup, ..scene() };
         deviation(&input, ADDRESSES[1], &info)
     }
 
@@ -361,10 +319,7 @@ mod tests {
     #[test]
     fn a_replica_in_sync_through_an_instance_of_another_group_is_repaired() {
         let theirs = ADDRESSES[2].to_string();
-        assert_eq!(
-            deviation_when_following(&theirs, "new", Some("old")),
-            Some(Deviation::WrongPrimary)
-        );
+        assert_eq!(deviation_when_following(&theirs, "new", Some("old")), Some(Deviation::WrongPrimary));
     }
 
     /// The case of `replicaof redis-master 6379` in a container, after redis-master is gone.
@@ -372,11 +327,7 @@ mod tests {
     fn a_replica_that_cannot_resolve_its_primary_is_repaired() {
         let mut info = healthy_info("b", Role::Replica);
         (info.primary, info.primary_host) = (None, "redis-master".to_owned());
-        assert_eq!(
-            deviation(&scene(), ADDRESSES[1], &info),
-            None,
-            "the name resolves for the replica"
-        );
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &info), None, "the name resolves for the replica");
         info.primary_link_up = false;
         assert_eq!(deviation(&scene(), ADDRESSES[1], &info), Some(Deviation::WrongPrimary));
         info.sync_in_progress = true;
@@ -403,29 +354,17 @@ mod tests {
         let mut info = healthy_info("b", Role::Replica);
         info.primary_link_up = false;
         (info.primary_host, info.primary_port) = (InstanceInfo::DETACHED_SERVED.to_string(), 0);
-        info.primary = Some(Address {
-            ip: InstanceInfo::DETACHED_SERVED.into(),
-            port: 0,
-        });
+        info.primary = Some(Address { ip: InstanceInfo::DETACHED_SERVED.into(), port: 0 });
         assert_eq!(deviation(&scene(), ADDRESSES[1], &info), Some(Deviation::WrongPrimary));
-        let restored = PlannerInput {
-            fleet: &Backup,
-            ..scene()
-        };
+        let restored = PlannerInput { fleet: &Backup, ..scene() };
         assert_eq!(deviation(&restored, ADDRESSES[1], &info), None);
     }
 
     /// RESET had forgotten the former primary, which then came back.
     #[test]
     fn a_replica_of_a_forgotten_former_primary_is_repaired() {
-        assert_eq!(
-            deviation_when_following(UNKNOWN, "old", None),
-            Some(Deviation::WrongPrimary)
-        );
-        assert_eq!(
-            deviation_when_following(UNKNOWN, "old", Some("older")),
-            Some(Deviation::WrongPrimary)
-        );
+        assert_eq!(deviation_when_following(UNKNOWN, "old", None), Some(Deviation::WrongPrimary));
+        assert_eq!(deviation_when_following(UNKNOWN, "old", Some("older")), Some(Deviation::WrongPrimary));
     }
 
     /// INFO of the probe was faster than the reply, and nobody was told of the repair.
@@ -440,11 +379,7 @@ mod tests {
             let sightings =
                 sightings.map(|(address, run_id, role)| (address, up_sighting(healthy_info(run_id, role), now)));
             let sightings = BTreeMap::from(sightings);
-            let input = PlannerInput {
-                group: &group,
-                sightings: &sightings,
-                ..scene()
-            };
+            let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
             change(&mut memory);
             memory.observe(&input, now);
             let actions = planner::plan(&input, &memory, now).actions;
@@ -453,17 +388,12 @@ mod tests {
         };
         let order = SentOrder {
             run_id: cfgserver_model::RunId::new("a"),
-            order: Order::ReplicaOf {
-                host: None,
-                primary,
-                disconnect_clients: true,
-            },
+            order: Order::ReplicaOf { host: None, primary, disconnect_clients: true },
             at: NOW,
             epoch: None,
             answer: None,
         };
-        assert!(!look(Role::Primary, NOW, &|memory| _ =
-            memory.orders.insert(replica, order.clone())));
+        assert!(!look(Role::Primary, NOW, &|memory| _ = memory.orders.insert(replica, order.clone())));
         assert!(!look(Role::Replica, NOW.plus(1), &|_| {}), "there is no reply yet");
         let reply = |memory: &mut PlannerState| memory.orders.get_mut(&replica).unwrap().answer = Some(Ok(None));
         assert!(look(Role::Replica, NOW.plus(2), &reply));

@@ -54,9 +54,7 @@ fn awaits_info(builder: &mut PlanBuilder<'_>, since: Instant) -> bool {
         return true;
     }
     // A new leader's INFO of the primary may predate its election, and show outdated key counts.
-    let is_outdated = builder
-        .primary()
-        .is_some_and(|primary| primary.read_at < builder.state.took_over_at);
+    let is_outdated = builder.primary().is_some_and(|primary| primary.read_at < builder.state.took_over_at);
     // The process may belong to another pod, while the real primary has moved to a new address.
     (is_outdated || may_have_moved(builder, builder.group.primary)) && !builder.is_due(deadline)
 }
@@ -72,9 +70,7 @@ fn adopts_promoted(builder: &mut PlanBuilder<'_>, suspect: &SuspectPrimary) -> b
         return true;
     }
     // The votes that show which nodes reach it may be on their way.
-    let until = suspect
-        .replaceable_until
-        .max(builder.state.took_over_at.plus(SHORT_GAP_MS));
+    let until = suspect.replaceable_until.max(builder.state.took_over_at.plus(SHORT_GAP_MS));
     !builder.is_due(until)
 }
 

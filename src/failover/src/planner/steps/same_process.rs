@@ -49,12 +49,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
 
 fn propose(builder: &mut PlanBuilder<'_>, address: Address, others: BTreeSet<Address>) {
     let (group, on) = builder.target();
-    builder.propose(Command::CountOnce {
-        group,
-        on,
-        address,
-        others,
-    });
+    builder.propose(Command::CountOnce { group, on, address, others });
 }
 
 /// Proposes to move an unreachable primary to another of its addresses, where the same process may
@@ -63,9 +58,7 @@ pub(crate) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
     let (group, primary) = (builder.group, builder.group.primary);
     let known = group.primary_member().and_then(|member| member.run_id.as_ref());
     let serves = |address: &Address| {
-        let is_master = builder
-            .info(*address)
-            .is_some_and(|(info, _)| info.role == Role::Primary && !info.loading);
+        let is_master = builder.info(*address).is_some_and(|(info, _)| info.role == Role::Primary && !info.loading);
         is_master && process_at(builder, *address) == known
     };
     let found = others_of(builder, primary).into_iter().find(serves);
@@ -83,11 +76,7 @@ pub(crate) fn is_duplicate(builder: &PlanBuilder<'_>, address: Address, member: 
         return false;
     }
     let is_same = |other: &Address| *other != address && process_at(builder, *other) == Some(&info.run_id);
-    let mut recorded = builder
-        .group
-        .members
-        .iter()
-        .filter(|(_, member)| member.run_id.is_some());
+    let mut recorded = builder.group.members.iter().filter(|(_, member)| member.run_id.is_some());
     recorded.any(|(other, _)| is_same(other)) || builder.input.fleet.joins(builder.group.id, &info.run_id)
 }
 
@@ -100,10 +89,7 @@ fn process_at<'a>(builder: &PlanBuilder<'a>, address: Address) -> Option<&'a Run
 
 fn others_of(builder: &PlanBuilder<'_>, member: Address) -> BTreeSet<Address> {
     let others = builder.group.other_addresses.iter();
-    others
-        .filter(|(_, its)| **its == member)
-        .map(|(other, _)| *other)
-        .collect()
+    others.filter(|(_, its)| **its == member).map(|(other, _)| *other).collect()
 }
 
 /// For a responding member, returns its preferred address and its other addresses, if the record
@@ -180,11 +166,7 @@ fn is_given(builder: &PlanBuilder<'_>, address: Address) -> bool {
 /// Whether the primary lists a replica at exactly this address; `None` if its list is not known.
 fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
     let primary = builder.group.primary;
-    let info = builder
-        .sighting(primary)
-        .filter(|_| builder.sees_up(primary))?
-        .last_info
-        .as_ref()?;
+    let info = builder.sighting(primary).filter(|_| builder.sees_up(primary))?.last_info.as_ref()?;
     let is_it = |line: &ReplicaLine| line.address == address;
     (info.role == Role::Primary).then(|| info.replicas.iter().any(is_it))
 }
@@ -204,15 +186,9 @@ fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Addre
     };
     let has_same_port = |other: &&Address| other.port == address.port;
     let members = || builder.group.members.keys().filter(has_same_port);
-    let place = members()
-        .filter(|member| is_hidden(member))
-        .position(|member| *member == address)?;
+    let place = members().filter(|member| is_hidden(member)).position(|member| *member == address)?;
     let is_unaccounted = |member: &&Address| {
-        let is_unknown = builder
-            .group
-            .members
-            .get(member)
-            .is_some_and(|member| member.run_id.is_none());
+        let is_unknown = builder.group.members.get(member).is_some_and(|member| member.run_id.is_none());
         let never_answered = builder
             .sighting(**member)
             .is_some_and(|seen| seen.last_info.is_none() && builder.now.since(seen.watched_since) >= SILENT_MS);

@@ -17,11 +17,8 @@ const POLL_MS: DurationMs = 5_000;
 
 /// Saves the fence on the next member that lacks it. One at a time, because that interrupts replication for some milliseconds.
 pub(crate) fn save_next(builder: &mut PlanBuilder<'_>) {
-    let is_saving = builder
-        .state
-        .orders
-        .values()
-        .any(|sent| matches!(sent.order, Order::SaveFence(_)) && sent.answer.is_none());
+    let is_saving =
+        builder.state.orders.values().any(|sent| matches!(sent.order, Order::SaveFence(_)) && sent.answer.is_none());
     for address in builder.group.members.keys() {
         let Some((info, role)) = unsaved_role(builder, *address) else {
             continue;
@@ -71,10 +68,7 @@ fn unsaved_role(builder: &PlanBuilder<'_>, address: Address) -> Option<(Arc<Inst
         // A repair tracks its progress by the last order to the instance.
         let is_settled = !builder.state.wrong_since.contains_key(&address) && group.may_attach(address);
         let source = group.endpoint(group.primary, builder.input.fleet.naming());
-        (follows && is_settled).then_some(ResumedRole::Replica {
-            primary: source.address,
-            host: source.host,
-        })?
+        (follows && is_settled).then_some(ResumedRole::Replica { primary: source.address, host: source.host })?
     };
     Some((info, role))
 }
@@ -139,14 +133,8 @@ mod tests {
         group.members.insert(replica, member("b"));
         group.config.confirming_replicas = 1;
         group.durability = Some(Arc::default());
-        let input = PlannerInput {
-            group: &group,
-            ..scene()
-        };
-        for (error, is_final) in [
-            ("LOADING Redis is loading the dataset in memory", false),
-            ("NOPERM", true),
-        ] {
+        let input = PlannerInput { group: &group, ..scene() };
+        for (error, is_final) in [("LOADING Redis is loading the dataset in memory", false), ("NOPERM", true)] {
             let mut state = PlannerState::new(Instant(0));
             state.link_opened(replica, Ok(info.clone()), Instant(0));
             state.observe(&input, now);
@@ -159,11 +147,7 @@ mod tests {
             state.on_order_reply(replica, Err(OrderFailure::Refused(error.into())), now);
             let facts = Facts::new(&input, &state, now);
             let builder = PlanBuilder::new(&facts);
-            assert_eq!(
-                was_tried(&builder, &Durability::default(), replica, &info),
-                is_final,
-                "{error}"
-            );
+            assert_eq!(was_tried(&builder, &Durability::default(), replica, &info), is_final, "{error}");
         }
     }
 }

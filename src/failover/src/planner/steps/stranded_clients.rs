@@ -56,11 +56,7 @@ fn are_all_informed(stranded: &StrandedClients, facts: &Facts<'_>) -> bool {
 
 fn next_round(stranded: &StrandedClients, facts: &Facts<'_>) -> Instant {
     let settled = stranded.last_informed_at.plus(CLIENT_CONNECT_MS);
-    if are_all_informed(stranded, facts) {
-        settled
-    } else {
-        settled.max(stranded.seen_at.plus(LATE_NODE_MS))
-    }
+    if are_all_informed(stranded, facts) { settled } else { settled.max(stranded.seen_at.plus(LATE_NODE_MS)) }
 }
 
 fn is_recent(facts: &Facts<'_>, switch: &Switch) -> bool {
@@ -77,11 +73,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     let round = next_round(stranded, builder);
     for (&address, &disconnected_at) in &stranded.instances {
         let is_reachable = builder.accepts_commands(address) && builder.is_connected(address);
-        let Some(member) = builder
-            .facts
-            .member(address)
-            .filter(|member| is_reachable && member.is_trusted())
-        else {
+        let Some(member) = builder.facts.member(address).filter(|member| is_reachable && member.is_trusted()) else {
             continue;
         };
         let info = &member.info;

@@ -77,12 +77,7 @@ fn accepts_writes(info: &InstanceInfo) -> bool {
 
 fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &FailoverAbortReason) {
     let (group, on) = builder.target();
-    builder.propose(Command::AbortFailover {
-        group,
-        on,
-        epoch: failover.epoch,
-        fault: fault.clone(),
-    });
+    builder.propose(Command::AbortFailover { group, on, epoch: failover.epoch, fault: fault.clone() });
 }
 
 #[cfg(test)]
@@ -124,25 +119,15 @@ mod tests {
                 old_run_id: Some(RunId::new("a")),
                 opened_at: Timestamp(0),
                 twin: None,
-                stage: FailoverStage::Undo {
-                    fault: FailoverAbortReason::Timeout,
-                },
+                stage: FailoverStage::Undo { fault: FailoverAbortReason::Timeout },
                 check: Default::default(),
                 gap_ms: None,
             });
-            Self {
-                group,
-                tally: Tally::default(),
-                memory: PlannerState::new(NOW),
-            }
+            Self { group, tally: Tally::default(), memory: PlannerState::new(NOW) }
         }
 
         fn plan_at(&mut self, now: Instant) -> Vec<Action> {
-            let input = PlannerInput {
-                group: &self.group,
-                tally: &self.tally,
-                ..scene()
-            };
+            let input = PlannerInput { group: &self.group, tally: &self.tally, ..scene() };
             self.memory.observe(&input, NOW);
             planner::plan(&input, &self.memory, now).actions
         }
@@ -150,22 +135,12 @@ mod tests {
         fn ends_at(&mut self, now: Instant) -> bool {
             let mut actions = self.plan_at(now).into_iter();
             actions.any(|action| {
-                matches!(
-                    action,
-                    Action::Propose(Command::AbortFailover {
-                        fault: FailoverAbortReason::Timeout,
-                        ..
-                    })
-                )
+                matches!(action, Action::Propose(Command::AbortFailover { fault: FailoverAbortReason::Timeout, .. }))
             })
         }
 
         fn open(&mut self, role: Role) {
-            let open = OrderLinkState::Open {
-                info: Arc::new(healthy_info("a", role)),
-                facts_at: NOW,
-                reading: false,
-            };
+            let open = OrderLinkState::Open { info: Arc::new(healthy_info("a", role)), facts_at: NOW, reading: false };
             self.memory.links.insert(ADDRESSES[0], open);
         }
 
@@ -208,10 +183,7 @@ mod tests {
     #[test]
     fn the_failover_ends_when_the_process_of_the_old_primary_is_gone() {
         let mut case = Scene::new();
-        let refused = OrderLinkState::Failed {
-            at: NOW,
-            fault: OrderLinkError::Refused,
-        };
+        let refused = OrderLinkState::Failed { at: NOW, fault: OrderLinkError::Refused };
         case.memory.links.insert(ADDRESSES[0], refused);
         assert!(case.ends_at(NOW));
     }

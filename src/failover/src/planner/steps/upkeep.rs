@@ -46,11 +46,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     if next != *record && !builder.has_proposal() {
         let (group, on) = builder.target();
-        builder.propose(Command::Durability {
-            group,
-            on,
-            record: Box::new(next),
-        });
+        builder.propose(Command::Durability { group, on, record: Box::new(next) });
     }
 }
 
@@ -79,13 +75,9 @@ fn note_covered_members(builder: &PlanBuilder<'_>, next: &mut Durability) {
 fn present(facts: &Facts<'_>) -> BTreeSet<Address> {
     let group = facts.group;
     let primary = facts.info(group.primary).filter(|_| facts.is_connected(group.primary));
-    let listed = primary
-        .iter()
-        .flat_map(|(info, _)| &info.replicas)
-        .map(|line| line.address);
-    let answering = group
-        .replicas()
-        .filter(|(address, member)| member.quarantine.is_none() && facts.accepts_commands(**address));
+    let listed = primary.iter().flat_map(|(info, _)| &info.replicas).map(|line| line.address);
+    let answering =
+        group.replicas().filter(|(address, member)| member.quarantine.is_none() && facts.accepts_commands(**address));
     let all = listed.chain(answering.map(|(address, _)| *address));
     all.filter(|address| *address != group.primary).collect()
 }
@@ -97,21 +89,14 @@ pub(crate) fn present_at(
 ) -> BTreeMap<Address, Instant> {
     let present = present(facts);
     let at = |address: &Address| known.get(address).copied().filter(|_| !present.contains(address));
-    record
-        .confirmers
-        .keys()
-        .map(|address| (*address, at(address).unwrap_or(facts.now)))
-        .collect()
+    record.confirmers.keys().map(|address| (*address, at(address).unwrap_or(facts.now))).collect()
 }
 
 /// Returns the last poll of the primary, unless the next one is due.
 fn poll(builder: &mut PlanBuilder<'_>, watch: &DurabilityWatch) -> Option<Arc<InstanceInfo>> {
     let primary = builder.group.primary;
     let (info, facts_at) = builder.idle_link(primary)?;
-    let is_new = builder
-        .state
-        .switch_known
-        .is_some_and(|(_, at)| builder.now.since(at) < AFTER_SWITCH_MS);
+    let is_new = builder.state.switch_known.is_some_and(|(_, at)| builder.now.since(at) < AFTER_SWITCH_MS);
     let is_attaching = is_new
         && builder
             .group
@@ -137,10 +122,7 @@ fn last_poll(facts: &Facts<'_>) -> Option<Arc<InstanceInfo>> {
 }
 
 fn unidentified(primary: &InstanceInfo) -> u32 {
-    primary
-        .acking_replicas
-        .anonymous
-        .saturating_add(u32::try_from(primary.named_replicas.len()).unwrap_or(u32::MAX))
+    primary.acking_replicas.anonymous.saturating_add(u32::try_from(primary.named_replicas.len()).unwrap_or(u32::MAX))
 }
 
 /// Makes the changes that must be committed before the primary gets another value.
@@ -150,11 +132,7 @@ fn follow_primary(builder: &PlanBuilder<'_>, primary: &InstanceInfo, next: &mut 
         (next.process, next.stream, next.required) = (Some(primary.run_id.clone()), stream, 0);
     }
     next.unidentified = next.unidentified.max(unidentified(primary));
-    let minimum = builder
-        .group
-        .config
-        .confirming_replicas
-        .min(primary.acking_replicas.all);
+    let minimum = builder.group.config.confirming_replicas.min(primary.acking_replicas.all);
     if minimum > next.minimum || !defects::is_on(Mutation::MinimumNeverLowered) {
         next.minimum = minimum;
     }
@@ -167,11 +145,7 @@ fn follow_primary(builder: &PlanBuilder<'_>, primary: &InstanceInfo, next: &mut 
 }
 
 fn has_minimum(primary: &InstanceInfo, replicas: u32) -> bool {
-    if replicas == 0 {
-        !primary.needs_replicas
-    } else {
-        primary.write_minimum.in_force() == replicas
-    }
+    if replicas == 0 { !primary.needs_replicas } else { primary.write_minimum.in_force() == replicas }
 }
 
 /// Gives the primary the committed value, and passes the barrier once that is in force.
@@ -192,26 +166,16 @@ fn enforce_minimum(
     if replicas > 0 {
         next.problem = None;
     }
-    let Some(Barrier {
-        goal,
-        offset: Some((offset, read_at)),
-        ..
-    }) = &watch.barrier
-    else {
+    let Some(Barrier { goal, offset: Some((offset, read_at)), .. }) = &watch.barrier else {
         return;
     };
     let has_passed = |(address, process): (&Address, &Option<RunId>)| {
-        let info = builder
-            .answer(*address)
-            .filter(|info| Some(&info.run_id) == process.as_ref())?;
+        let info = builder.answer(*address).filter(|info| Some(&info.run_id) == process.as_ref())?;
         (offset_in_stream(goal, &info)? >= *offset).then(|| info.run_id.clone())
     };
     let passed = BTreeSet::from_iter(goal.confirmers.iter().filter_map(has_passed));
     if passed.len() >= goal.required as usize || defects::is_on(Mutation::TrustedTooEarly) {
-        *next = Durability {
-            problem: next.problem,
-            ..goal.clone()
-        };
+        *next = Durability { problem: next.problem, ..goal.clone() };
     } else {
         builder.refresh_info_since(watch.polled_at.max(*read_at));
     }
@@ -237,12 +201,7 @@ pub(crate) fn barrier(facts: &Facts<'_>, record: &Durability, watch: &Durability
     };
     let goal = Durability {
         required: record.minimum,
-        confirmers: record
-            .confirmers
-            .iter()
-            .filter(|(address, _)| stays(address))
-            .map(process)
-            .collect(),
+        confirmers: record.confirmers.iter().filter(|(address, _)| stays(address)).map(process).collect(),
         unidentified: unidentified(&primary),
         ..record.clone()
     };
@@ -250,16 +209,8 @@ pub(crate) fn barrier(facts: &Facts<'_>, record: &Durability, watch: &Durability
         return None;
     }
     let known = watch.barrier.clone().filter(|known| known.goal == goal);
-    let mut barrier = known.unwrap_or(Barrier {
-        goal,
-        since: facts.now,
-        offset: None,
-    });
-    if let Some(OrderLinkState::Open {
-        facts_at,
-        reading: false,
-        ..
-    }) = facts.state.links.get(&facts.group.primary)
+    let mut barrier = known.unwrap_or(Barrier { goal, since: facts.now, offset: None });
+    if let Some(OrderLinkState::Open { facts_at, reading: false, .. }) = facts.state.links.get(&facts.group.primary)
         && watch.polled_at >= barrier.since
     {
         barrier.offset.get_or_insert((primary.primary_offset, *facts_at));
@@ -277,11 +228,7 @@ fn clear_former_primaries(builder: &mut PlanBuilder<'_>, next: &mut Durability) 
         let Some((info, run_id)) = builder.answer(address).zip(builder.recorded_process(address)) else {
             continue;
         };
-        let is_cleared = if address == group.primary {
-            !group.manages_minimum()
-        } else {
-            info.role == Role::Replica
-        };
+        let is_cleared = if address == group.primary { !group.manages_minimum() } else { info.role == Role::Replica };
         if !is_cleared {
             continue;
         }
@@ -302,9 +249,9 @@ pub(crate) fn last_result(
     address: Address,
     replicas: u32,
 ) -> Option<Option<MinimumProblem>> {
-    let LastOrderStatus::Ended(last) = builder.last_order(address, builder.state.durability_ended_at, |order| {
-        *order == Order::Require { replicas }
-    }) else {
+    let LastOrderStatus::Ended(last) =
+        builder.last_order(address, builder.state.durability_ended_at, |order| *order == Order::Require { replicas })
+    else {
         return None;
     };
     match last.answer.as_ref()? {
@@ -333,10 +280,7 @@ mod tests {
         group.members.insert(replica, member("b"));
         group.config.confirming_replicas = 1;
         group.durability = Some(Arc::default());
-        let input = PlannerInput {
-            group: &group,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, ..scene() };
         for failure in [OrderFailure::LeaseLost, OrderFailure::Refused("NOPERM".into())] {
             let mut state = PlannerState::new(Instant(0));
             state.link_opened(replica, Ok(healthy_info("b", Role::Replica)), Instant(0));

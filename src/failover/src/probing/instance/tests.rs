@@ -170,13 +170,7 @@ fn silent(_: ConnectionSlot, _: ProbeRequest) -> Option<Reply> {
 #[test]
 fn a_new_connection_is_asked_for_info_first() {
     let mut bench = bench(1);
-    assert!(matches!(
-        bench.done()[0],
-        ProbeAction::Connect {
-            slot: A,
-            timeout_ms: 2_000
-        }
-    ));
+    assert!(matches!(bench.done()[0], ProbeAction::Connect { slot: A, timeout_ms: 2_000 }));
     bench.handle(ProbeEvent::Connected(A));
     assert_eq!(bench.sent(), [(A, Info), (A, Ping), (A, Name)]);
 }
@@ -202,11 +196,7 @@ fn a_primary_that_is_well_is_asked_rarely_for_info_and_each_time_for_sentinels()
     let sent = bench.sent();
     let count = |wanted| sent.iter().filter(|(_, request)| *request == wanted).count();
     assert_eq!((count(Info), count(Sentinels), count(SentinelList)), (6, 6, 0));
-    assert!(
-        (59..=61).contains(&count(Ping)),
-        "a tenth of down-after: {}",
-        count(Ping)
-    );
+    assert!((59..=61).contains(&count(Ping)), "a tenth of down-after: {}", count(Ping));
     assert_eq!(bench.verdict(), Verdict::Up);
 }
 
@@ -224,10 +214,7 @@ fn a_primary_without_replicas_is_asked_more_often_by_a_node_that_may_lead() {
         bench.count(Info)
     };
     assert_eq!(infos(ProbeLevels::ALL), 30);
-    let follower = ProbeLevels {
-        replicas: ProbeLevel::Distant,
-        ..ProbeLevels::ALL
-    };
+    let follower = ProbeLevels { replicas: ProbeLevel::Distant, ..ProbeLevels::ALL };
     assert_eq!(infos(follower), 6);
 }
 
@@ -241,9 +228,7 @@ fn when_only_the_first_connection_is_silent_the_second_one_replaces_it() {
     let done = bench.done();
     assert!(done.contains(&ProbeAction::Log(ProbeLogEntry::SecondAnswers)));
     assert!(done.contains(&ProbeAction::Close(A)));
-    let connects = done
-        .iter()
-        .filter(|action| matches!(action, ProbeAction::Connect { .. }));
+    let connects = done.iter().filter(|action| matches!(action, ProbeAction::Connect { .. }));
     assert_eq!(connects.count(), 1);
     bench.run(20_000, well(1));
     assert!(bench.sent().iter().all(|(slot, _)| *slot == B));
@@ -274,12 +259,7 @@ fn a_silent_second_address_of_the_primary_raises_no_suspicion() {
     let mut bench = Bench::new(3, Arc::new(group));
     bench.run(2 * DOWN_AFTER_MS, silent);
     assert!(bench.verdict().is_down());
-    assert!(
-        !bench
-            .done()
-            .iter()
-            .any(|action| matches!(action, ProbeAction::Suspect(_)))
-    );
+    assert!(!bench.done().iter().any(|action| matches!(action, ProbeAction::Suspect(_))));
 }
 
 #[test]
@@ -288,10 +268,7 @@ fn a_replica_is_asked_at_once_when_its_primary_goes_down() {
     bench.run(5_000, well(2));
     bench.done();
     bench.follow(|context| {
-        let suspicion = Suspicion {
-            suspect: true,
-            newly_down: true,
-        };
+        let suspicion = Suspicion { suspect: true, newly_down: true };
         assert!(context.apply_suspicion(suspicion));
     });
     assert_eq!(bench.sent(), [(A, Ping), (A, Info)]);
@@ -323,10 +300,7 @@ fn another_password_needs_another_connection_and_another_name_of_a_command_does_
     bench.run(2_000, well(1));
     bench.done();
     let with = |setting| group(&[Setting::DownAfterMs(DOWN_AFTER_MS), setting]);
-    let renamed = with(Setting::RenameCommand {
-        command: "config".to_owned(),
-        to: "secret".to_owned(),
-    });
+    let renamed = with(Setting::RenameCommand { command: "config".to_owned(), to: "secret".to_owned() });
     bench.follow(|context| context.group = renamed);
     let done = bench.done();
     assert!(done.contains(&ProbeAction::RenameCommands(A)) && !done.contains(&ProbeAction::Close(A)));
@@ -415,15 +389,9 @@ fn an_instance_is_unknown_when_this_node_cannot_open_connections() {
     bench.run(2 * DOWN_AFTER_MS, silent);
     let done = bench.done();
     assert_eq!(bench.verdict(), Verdict::Unknown);
-    let warnings = done
-        .iter()
-        .filter(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::LocalError(_))));
+    let warnings = done.iter().filter(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::LocalError(_))));
     assert_eq!(warnings.count(), 2, "every ten seconds");
-    assert!(
-        !done
-            .iter()
-            .any(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::Down(_))))
-    );
+    assert!(!done.iter().any(|action| matches!(action, ProbeAction::Log(ProbeLogEntry::Down(_)))));
     assert_eq!(bench.probe.last_error(), text);
 }
 
@@ -433,10 +401,7 @@ fn close_unanswered(bench: &mut Bench, after_ms: DurationMs) -> bool {
         bench.run(1, silent);
     }
     bench.run(after_ms, silent);
-    let failure = ConnectionFailure {
-        kind: ConnectionFailureKind::Closed,
-        text: "closed".to_owned(),
-    };
+    let failure = ConnectionFailure { kind: ConnectionFailureKind::Closed, text: "closed".to_owned() };
     bench.handle(ProbeEvent::Ended(A, failure));
     let published = bench.done.iter().rev().find_map(|action| match action {
         ProbeAction::Publish(sighting, _) => Some(sighting.refused),
@@ -476,10 +441,7 @@ fn an_info_that_cannot_be_used_is_logged_once_and_asked_for_again_soon() {
     let done = bench.done();
     let logged = |action: &&ProbeAction| matches!(action, ProbeAction::Log(ProbeLogEntry::UnusableInfo(_)));
     assert_eq!(done.iter().filter(logged).count(), 1);
-    let infos = done
-        .iter()
-        .filter(|action| **action == ProbeAction::Send(A, Info))
-        .count();
+    let infos = done.iter().filter(|action| **action == ProbeAction::Send(A, Info)).count();
     assert!((9..=11).contains(&infos), "{infos} in ten seconds");
     assert!(!bench.probe.last_error().is_empty());
 }
@@ -501,11 +463,7 @@ fn a_verdict_is_published_before_the_vote_and_announced_under_the_role_on_record
     let mut switched = Group::clone(&bench.probe.context().group);
     switched.primary = address(2);
     bench.follow(|context| context.group = Arc::new(switched));
-    assert_eq!(
-        bench.done().iter().filter(|action| down(action)).count(),
-        1,
-        "the new primary is down"
-    );
+    assert_eq!(bench.done().iter().filter(|action| down(action)).count(), 1, "the new primary is down");
 }
 
 #[test]

@@ -96,10 +96,7 @@ impl FakeCluster {
 
     pub(super) fn set_nodes(&mut self, count: u64) {
         self.alive = (1..=count).collect();
-        let node = |id: NodeId| Node {
-            address: format!("10.9.9.{id}:26379"),
-            ..Node::default()
-        };
+        let node = |id: NodeId| Node { address: format!("10.9.9.{id}:26379"), ..Node::default() };
         let nodes = self.alive.iter().map(|id| (*id, node(*id))).collect();
         self.commit(&Command::Nodes { nodes });
     }
@@ -114,10 +111,7 @@ impl FakeCluster {
     }
 
     pub(super) fn names(&self) -> Names {
-        self.servers
-            .iter()
-            .map(|(address, server)| (*address, server.name.clone()))
-            .collect()
+        self.servers.iter().map(|(address, server)| (*address, server.name.clone())).collect()
     }
 
     /// The instance that answers at an address.
@@ -198,10 +192,7 @@ impl FakeCluster {
 
     /// Replaces all nodes with new ones that start from the backup.
     pub(super) fn restore(&mut self) {
-        self.state = self
-            .backup
-            .clone()
-            .restored(self.leader, self.wall(), self.wall(), None);
+        self.state = self.backup.clone().restored(self.leader, self.wall(), self.wall(), None);
         self.set_nodes(3);
         self.crash_nodes();
     }
@@ -230,9 +221,8 @@ impl FakeCluster {
 
     fn deliver_due(&mut self) {
         let now = self.now;
-        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.pending)
-            .into_iter()
-            .partition(|(at, _)| *at <= now);
+        let (due, later): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.pending).into_iter().partition(|(at, _)| *at <= now);
         self.pending = later;
         let leader = self.leader;
         for (_, pending) in due {
@@ -259,17 +249,11 @@ impl FakeCluster {
             Pending::Ordered(group, address, run_id, order) => self.ordered(group, address, &run_id, order),
             Pending::Looked(group, host, port, known) => {
                 let found = self.find(&host, port, known);
-                self.memories
-                    .entry(group)
-                    .or_default()
-                    .on_host_resolved(&host, port, found, now);
+                self.memories.entry(group).or_default().on_host_resolved(&host, port, found, now);
                 self.dirty.insert(group);
             }
             Pending::Answered(group, address, answer) => {
-                self.memories
-                    .entry(group)
-                    .or_default()
-                    .on_order_reply(address, *answer, now);
+                self.memories.entry(group).or_default().on_order_reply(address, *answer, now);
                 self.dirty.insert(group);
             }
         }
@@ -281,11 +265,7 @@ impl FakeCluster {
         }
         let dead = self.at(address).is_some_and(|server| !server.alive);
         let cut = self.cut.contains(&(self.leader, address));
-        Err(if dead && !cut {
-            OrderLinkError::Refused
-        } else {
-            OrderLinkError::Failed
-        })
+        Err(if dead && !cut { OrderLinkError::Refused } else { OrderLinkError::Failed })
     }
 
     /// The address of a host, with the instance there unless it is the one on record.
@@ -357,18 +337,13 @@ impl FakeCluster {
         } else {
             ROUND_TRIP_MS
         };
-        self.pending
-            .push((now + wait_ms, Pending::Answered(group, address, Box::new(answer))));
+        self.pending.push((now + wait_ms, Pending::Answered(group, address, Box::new(answer))));
     }
 
     /// Instances of the model follow others at their first address.
     fn at_known_addresses(&self, order: Order) -> Order {
         match order {
-            Order::ReplicaOf {
-                primary,
-                host,
-                disconnect_clients,
-            } => Order::ReplicaOf {
+            Order::ReplicaOf { primary, host, disconnect_clients } => Order::ReplicaOf {
                 primary: self.at(primary).map_or(primary, |server| server.address),
                 host,
                 disconnect_clients,
@@ -379,12 +354,7 @@ impl FakeCluster {
 
     fn plan_dirty(&mut self) {
         let now = self.now;
-        let woken: Vec<GroupId> = self
-            .wake
-            .iter()
-            .filter(|(_, at)| **at <= now)
-            .map(|(id, _)| *id)
-            .collect();
+        let woken: Vec<GroupId> = self.wake.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         self.dirty.extend(woken);
         for id in std::mem::take(&mut self.dirty) {
             self.wake.remove(&id);
@@ -410,11 +380,7 @@ impl FakeCluster {
         let plan = self.with_scene(&group, |input| {
             memory.observe(input, now);
             let plan = planner::plan(input, &memory, now);
-            assert_eq!(
-                plan,
-                planner::plan(input, &memory, now),
-                "the same scene gives the same plan"
-            );
+            assert_eq!(plan, planner::plan(input, &memory, now), "the same scene gives the same plan");
             assert_eq!(plan.defect, None, "it must never be planned");
             is_new = memory.is_new_decision(&plan);
             memory.on_plan_started(input, &plan, now);
@@ -454,10 +420,7 @@ impl FakeCluster {
     pub(super) fn manual_failover(&mut self, name: &str, options: FailoverOptions, case: Case) {
         let group = self.group(name);
         let now = self.instant();
-        let mut memory = self
-            .memories
-            .remove(&group.id)
-            .unwrap_or_else(|| PlannerState::new(now));
+        let mut memory = self.memories.remove(&group.id).unwrap_or_else(|| PlannerState::new(now));
         let asked = self.with_scene(&group, |input| {
             let plan = FailoverPlan {
                 actions: planner::plan_manual_failover(input, &memory, options, now)?,
@@ -490,30 +453,22 @@ impl FakeCluster {
             Action::Propose(command) => {
                 self.print(render::command(&self.names(), &command));
                 self.proposing.insert(id);
-                self.pending
-                    .push((self.now + PROPOSAL_MS, Pending::Commit(id, command)));
+                self.pending.push((self.now + PROPOSAL_MS, Pending::Commit(id, command)));
             }
             Action::Order { address, run_id, order } => {
                 self.print(format!("order {address}: {order}"));
-                self.pending
-                    .push((self.now + ROUND_TRIP_MS, Pending::Ordered(id, address, run_id, order)));
+                self.pending.push((self.now + ROUND_TRIP_MS, Pending::Ordered(id, address, run_id, order)));
             }
             Action::OpenLink(address) => {
-                let wait_ms = if self.read_on_link(address) == Err(OrderLinkError::Failed) {
-                    LIMIT_MS
-                } else {
-                    ROUND_TRIP_MS
-                };
-                self.pending
-                    .push((self.now + wait_ms, Pending::LinkOpened(id, address)));
+                let wait_ms =
+                    if self.read_on_link(address) == Err(OrderLinkError::Failed) { LIMIT_MS } else { ROUND_TRIP_MS };
+                self.pending.push((self.now + wait_ms, Pending::LinkOpened(id, address)));
             }
             Action::ReadInfo(address) => {
-                self.pending
-                    .push((self.now + ROUND_TRIP_MS, Pending::InfoRead(id, address)));
+                self.pending.push((self.now + ROUND_TRIP_MS, Pending::InfoRead(id, address)));
             }
             Action::ResolveHost { host, port, known } => {
-                self.pending
-                    .push((self.now + ROUND_TRIP_MS, Pending::Looked(id, host, port, known)));
+                self.pending.push((self.now + ROUND_TRIP_MS, Pending::Looked(id, host, port, known)));
             }
             Action::RefreshInfo => self.refresh_info(group),
             Action::HandOver(node) => {

@@ -14,9 +14,7 @@ pub(super) fn name(names: &Names, address: Address) -> String {
 
 /// Replaces addresses by names in a text.
 pub(super) fn renamed(names: &Names, text: &str) -> String {
-    names.iter().fold(text.to_owned(), |text, (address, name)| {
-        text.replace(&address.to_string(), name)
-    })
+    names.iter().fold(text.to_owned(), |text, (address, name)| text.replace(&address.to_string(), name))
 }
 
 pub(super) fn command(names: &Names, command: &Command) -> String {
@@ -47,19 +45,11 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
             format!("learn {}", each.collect::<Vec<_>>().join(", "))
         }
         Command::Outage { votes, replicas, .. } => {
-            let each = replicas
-                .iter()
-                .map(|(address, why)| format!("{}: {why}", name(names, *address)));
+            let each = replicas.iter().map(|(address, why)| format!("{}: {why}", name(names, *address)));
             format!("outage votes {votes} [{}]", each.collect::<Vec<_>>().join("; "))
         }
         Command::OutageOver { .. } => "outage over".to_owned(),
-        Command::OpenFailover {
-            kind,
-            votes,
-            candidate,
-            gap_ms,
-            ..
-        } => format!(
+        Command::OpenFailover { kind, votes, candidate, gap_ms, .. } => format!(
             "open failover {kind:?} votes {votes} candidate {}{}",
             name(names, *candidate),
             gap_ms.map_or_else(String::new, |ms| format!(" gap {ms}"))
@@ -74,9 +64,7 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
         }
         Command::UndoFailover { epoch, fault, .. } => format!("undo failover epoch {epoch}: {fault:?}"),
         Command::Reconfigured { steps, .. } => {
-            let each = steps
-                .iter()
-                .map(|(address, step)| format!("{} {step:?}", name(names, *address)));
+            let each = steps.iter().map(|(address, step)| format!("{} {step:?}", name(names, *address)));
             format!("reconfigured {}", each.collect::<Vec<_>>().join(", "))
         }
         Command::EndFailover { timed_out, .. } => {
@@ -97,9 +85,7 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
         Command::Adopt { primary, .. } => format!("adopt {}", name(names, *primary)),
         Command::Repaired { member, .. } => format!("repaired {}", name(names, *member)),
         Command::Name { hosts, .. } => {
-            let each = hosts
-                .iter()
-                .map(|(address, host)| format!("{} {host}", name(names, *address)));
+            let each = hosts.iter().map(|(address, host)| format!("{} {host}", name(names, *address)));
             format!("name {}", each.collect::<Vec<_>>().join(", "))
         }
         Command::CountOnce { address, others, .. } => {
@@ -117,11 +103,7 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
             format!("readdress {} to {}", name(names, *from), name(names, *to))
         }
         Command::LoseWrites { lost, .. } => {
-            format!(
-                "report {}: {}",
-                name(names, lost.instance),
-                cfgserver_model::text::format_loss(&lost.loss)
-            )
+            format!("report {}: {}", name(names, lost.instance), cfgserver_model::text::format_loss(&lost.loss))
         }
         other => format!("{other:?}"),
     }

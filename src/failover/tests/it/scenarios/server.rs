@@ -14,10 +14,7 @@ use cfgserver_model::{
 const FULL_SYNC_MS: u64 = 300;
 
 /// What an old primary follows until its successor is promoted.
-const NOWHERE: Address = Address {
-    ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-    port: 0,
-};
+const NOWHERE: Address = Address { ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), port: 0 };
 
 /// What an instance persists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,10 +109,7 @@ impl Server {
             ever_linked: false,
             syncing_until: None,
             stuck: false,
-            lineage: Lineage {
-                replid: "".into(),
-                replid2: None,
-            },
+            lineage: Lineage { replid: "".into(), replid2: None },
             offset: 0,
             has_backlog: true,
             second_offset: 0,
@@ -153,10 +147,7 @@ impl Server {
     }
 
     fn fresh_lineage(&mut self) {
-        self.lineage = Lineage {
-            replid: format!("data-{}{}", self.name, self.starts).into(),
-            replid2: None,
-        };
+        self.lineage = Lineage { replid: format!("data-{}{}", self.name, self.starts).into(), replid2: None };
     }
 
     pub(super) fn dir(&self) -> DataDir {
@@ -227,10 +218,7 @@ impl Server {
     /// Its first replica has come.
     fn begin_stream(&mut self) {
         if !std::mem::replace(&mut self.has_backlog, true) {
-            self.lineage = Lineage {
-                replid: format!("{}, anew", self.lineage.replid).into(),
-                replid2: None,
-            };
+            self.lineage = Lineage { replid: format!("{}, anew", self.lineage.replid).into(), replid2: None };
         }
     }
 
@@ -248,10 +236,7 @@ impl Server {
         } else if self.follows.take().is_some() {
             let before = self.lineage.replid.clone();
             let replid: Arc<str> = format!("{before}+{}", self.name).into();
-            self.lineage = Lineage {
-                replid,
-                replid2: Some(before),
-            };
+            self.lineage = Lineage { replid, replid2: Some(before) };
             self.second_offset = self.offset + 1;
         }
         self.link_up = false;
@@ -372,11 +357,7 @@ impl Server {
             keys: self.keys,
             volatile_keys: 0,
             loaded: self.loaded,
-            aof: if self.disk == Disk::AppendOnly {
-                AofState::InUse
-            } else {
-                AofState::Off
-            },
+            aof: if self.disk == Disk::AppendOnly { AofState::InUse } else { AofState::Off },
             aof_bytes: 0,
             evicted_keys: self.evicted_keys,
             clients: 1,
@@ -385,14 +366,8 @@ impl Server {
             snapshot_failed: false,
             aof_write_failed: false,
             needs_replicas: self.minimum > 0,
-            write_minimum: WriteMinimum::Is {
-                replicas: self.minimum,
-                max_lag_s: WriteMinimum::MAX_LAG_S,
-            },
-            saving: Some(Saving {
-                rewrites: 0,
-                syncs_always: false,
-            }),
+            write_minimum: WriteMinimum::Is { replicas: self.minimum, max_lag_s: WriteMinimum::MAX_LAG_S },
+            saving: Some(Saving { rewrites: 0, syncs_always: false }),
             acking_replicas: AckingReplicas {
                 all: u32::try_from(lines().filter(|other| other.link_up).count()).unwrap(),
                 anonymous: 0,
@@ -402,19 +377,12 @@ impl Server {
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()
                 .filter(|other| !other.announces)
-                .map(|other| ReplicaLine {
-                    address: other.listed_at.unwrap_or(other.address),
-                    offset: other.offset,
-                })
+                .map(|other| ReplicaLine { address: other.listed_at.unwrap_or(other.address), offset: other.offset })
                 .collect(),
             named_replicas: lines()
                 .filter(|other| other.announces)
                 .filter_map(|other| {
-                    Some(NamedReplica {
-                        host: other.host.clone()?,
-                        port: other.address.port,
-                        offset: other.offset,
-                    })
+                    Some(NamedReplica { host: other.host.clone()?, port: other.address.port, offset: other.offset })
                 })
                 .collect(),
             unresponsive_replicas: Vec::new(),
@@ -431,11 +399,8 @@ pub(super) fn replicate(servers: &mut BTreeMap<Address, Server>, now: u64) {
     }
     fail_over(servers, now);
     let asks = |server: &Server| server.answers() && !server.stuck && !server.link_up;
-    let asked: Vec<Address> = servers
-        .values()
-        .filter(|server| asks(server))
-        .filter_map(|server| server.follows)
-        .collect();
+    let asked: Vec<Address> =
+        servers.values().filter(|server| asks(server)).filter_map(|server| server.follows).collect();
     for address in asked {
         let primary = servers.get_mut(&address);
         if let Some(primary) = primary.filter(|primary| primary.answers() && primary.follows.is_none()) {

@@ -149,32 +149,19 @@ fn monitor(cluster: &mut FakeCluster, name: &str, primary: &str, quorum: &str) {
 fn define_regions(cluster: &mut FakeCluster, far: &[&str]) {
     let mut file = AppliedFile::default();
     for server in cluster.servers.values() {
-        let region = if far.contains(&server.name.as_str()) {
-            "far"
-        } else {
-            "near"
-        };
+        let region = if far.contains(&server.name.as_str()) { "far" } else { "near" };
         let networks = file.zones.entry(region.to_owned()).or_default();
         networks.push(format!("{}/32", server.address.ip));
         file.regions.insert(region.to_owned(), vec![region.to_owned()]);
     }
-    let change = Box::new(FleetChange {
-        file: Some(file),
-        ..FleetChange::default()
-    });
-    assert!(matches!(
-        cluster.commit(&Command::ApplyFleet { change }),
-        CommandOutcome::Done { .. }
-    ));
+    let change = Box::new(FleetChange { file: Some(file), ..FleetChange::default() });
+    assert!(matches!(cluster.commit(&Command::ApplyFleet { change }), CommandOutcome::Done { .. }));
 }
 
 /// Turns on `resolve-hostnames`.
 fn resolve_names(cluster: &mut FakeCluster) {
     let settings = vec![SharedSetting::ResolveHostnames(true)];
-    assert!(matches!(
-        cluster.commit(&Command::Share { settings }),
-        CommandOutcome::Done { .. }
-    ));
+    assert!(matches!(cluster.commit(&Command::Share { settings }), CommandOutcome::Done { .. }));
 }
 
 /// Moves an instance to another address. Replicas that follow it by name stay connected.
@@ -191,11 +178,7 @@ fn move_server(cluster: &mut FakeCluster, name: &str, to: Address) {
 }
 
 fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
-    let option = if option == "down-after" {
-        settings::DOWN_AFTER.name
-    } else {
-        option
-    };
+    let option = if option == "down-after" { settings::DOWN_AFTER.name } else { option };
     let row = settings::find(option.as_bytes()).unwrap_or_else(|| panic!("what is {option:?}?"));
     let setting = match &row.kind {
         SettingValueKind::Ms { set, .. } => set(number(value)),
@@ -214,23 +197,15 @@ fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
 }
 
 fn put(cluster: &mut FakeCluster, name: &str, setting: Setting) {
-    let command = Command::Set {
-        name: GroupName::new(name).unwrap(),
-        settings: vec![setting],
-    };
+    let command = Command::Set { name: GroupName::new(name).unwrap(), settings: vec![setting] };
     assert!(matches!(cluster.commit(&command), CommandOutcome::Done { .. }));
 }
 
 fn reset(cluster: &mut FakeCluster, name: &str) {
     let group = cluster.group(name);
     let forget = cluster.with_scene(&group, |input| planner::replicas_to_forget(input, cluster.instant()));
-    let outcome = cluster.commit(&Command::Reset {
-        groups: vec![ResetGroup {
-            group: group.id,
-            on: group.version,
-            forget,
-        }],
-    });
+    let outcome =
+        cluster.commit(&Command::Reset { groups: vec![ResetGroup { group: group.id, on: group.version, forget }] });
     if let CommandOutcome::Rejected(rejection) = outcome {
         cluster.print(format!("rejected: {rejection}"));
     }
@@ -294,10 +269,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
 
 /// `coordinated` or `allow-old-data`, and `to <name>`.
 fn parse_options(words: &[&str]) -> FailoverOptions {
-    let to = words
-        .iter()
-        .position(|word| *word == "to")
-        .map(|at| address(words[at + 1]));
+    let to = words.iter().position(|word| *word == "to").map(|at| address(words[at + 1]));
     FailoverOptions {
         coordinated: words.first() == Some(&"coordinated"),
         to,
@@ -308,12 +280,7 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
 
 /// Prints the leader's answer to `CFG START`, and opens its failover.
 fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]) {
-    let option = |wanted: &str| {
-        options
-            .chunks(2)
-            .find(|pair| pair[0] == wanted)
-            .map(|pair| number(pair[1]))
-    };
+    let option = |wanted: &str| options.chunks(2).find(|pair| pair[0] == wanted).map(|pair| number(pair[1]));
     let own = cluster.server(instance).address;
     let report = StartReport {
         host: own.ip.to_string(),
@@ -325,9 +292,7 @@ fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]
     };
     let (group, now) = (cluster.group(name), cluster.instant());
     cluster.refresh_info(&group);
-    match cluster.with_scene(&group, |input| {
-        planner::plan_start(input, &PlannerState::new(now), &report, now)
-    }) {
+    match cluster.with_scene(&group, |input| planner::plan_start(input, &PlannerState::new(now), &report, now)) {
         StartStep::FailOver(options, case) => cluster.manual_failover(name, options, case),
         StartStep::Reply(StartRole::Primary { .. }) => cluster.print("primary"),
         StartStep::Reply(StartRole::Wait { reason }) => cluster.print(format!("wait: {reason}")),
@@ -340,9 +305,7 @@ fn start(cluster: &mut FakeCluster, name: &str, instance: &str, options: &[&str]
 /// Prints when the next failover is due, as `CFG EXPLAIN` does.
 fn next_attempt(cluster: &mut FakeCluster, name: &str) {
     let (group, now) = (cluster.group(name), cluster.instant());
-    let lines = cluster.with_scene(&group, |input| {
-        planner::explain(input, &PlannerState::new(now), None, now)
-    });
+    let lines = cluster.with_scene(&group, |input| planner::explain(input, &PlannerState::new(now), None, now));
     let line = lines.into_iter().find(|line| line.starts_with("next attempt"));
     cluster.print(line.unwrap());
 }

@@ -15,9 +15,7 @@ const INFO_EVERY_MS: u64 = 1_000;
 
 impl FakeCluster {
     pub(super) fn reaches(&self, node: NodeId, address: Address) -> bool {
-        let answers = self
-            .at(address)
-            .is_some_and(|server| server.answers() && !server.refuses_nodes);
+        let answers = self.at(address).is_some_and(|server| server.answers() && !server.refuses_nodes);
         answers && !self.cut.contains(&(node, address))
     }
 
@@ -90,10 +88,7 @@ impl FakeCluster {
                 sighting.verdict = Verdict::Down { since: now };
             }
         }
-        News {
-            verdict: before != sighting.verdict || has_new_signs,
-            info,
-        }
+        News { verdict: before != sighting.verdict || has_new_signs, info }
     }
 
     fn read_info(&self, sighting: &mut Sighting, address: Address, now: Instant) {
@@ -127,10 +122,8 @@ impl FakeCluster {
     }
 
     pub(super) fn tally(&self, group: &Group) -> Tally {
-        let mut tally = Tally {
-            electorate: u32::try_from(self.state.electorate().count()).unwrap(),
-            ..Tally::default()
-        };
+        let mut tally =
+            Tally { electorate: u32::try_from(self.state.electorate().count()).unwrap(), ..Tally::default() };
         for node in &self.alive {
             let Some(seen) = self.sightings.get(node) else { continue };
             let vote = cast_vote(group, seen.get_key_value(&group.primary).into_iter());
@@ -140,10 +133,7 @@ impl FakeCluster {
                 VoteVerdict::Up => tally.up += 1,
                 VoteVerdict::Unknown => {}
             }
-            let up = |address: &Address| {
-                seen.get(address)
-                    .is_some_and(|sighting| sighting.verdict == Verdict::Up)
-            };
+            let up = |address: &Address| seen.get(address).is_some_and(|sighting| sighting.verdict == Verdict::Up);
             let reach = group.replicas().map(|(address, _)| *address).filter(up).collect();
             tally.reachable.insert(*node, reach);
             tally.eligible.insert(*node, self.fit(*node, group));
@@ -189,11 +179,5 @@ struct News {
 }
 
 fn first_sighting(now: Instant) -> Sighting {
-    Sighting {
-        watched_since: now,
-        ok_reply_at: now,
-        reply_at: now,
-        role_since: now,
-        ..Sighting::default()
-    }
+    Sighting { watched_since: now, ok_reply_at: now, reply_at: now, role_since: now, ..Sighting::default() }
 }

@@ -62,12 +62,7 @@ impl Socket {
         };
         OPEN.with_borrow_mut(|open| {
             open.next += 1;
-            let socket = Arc::new(Self {
-                number: open.next,
-                local,
-                peer,
-                inner: Mutex::new(inner),
-            });
+            let socket = Arc::new(Self { number: open.next, local, peer, inner: Mutex::new(inner) });
             open.sockets.insert(open.next, Arc::downgrade(&socket));
             socket
         })

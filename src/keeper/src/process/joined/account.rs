@@ -49,21 +49,14 @@ pub(super) struct PairStats {
 fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample {
     let more = if key.len() > KEY_BYTES_MAX { "..." } else { "" };
     let key = format!("{}{more}", key[..key.len().min(KEY_BYTES_MAX)].escape_ascii());
-    KeyExample {
-        at,
-        server: server.to_owned(),
-        key,
-        text,
-    }
+    KeyExample { at, server: server.to_owned(), key, text }
 }
 
 fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
     let position = checkpoint.position.clone().unwrap_or_default();
     // A follower that had keys is scanned after it has got the decider's.
     let [decider, follower] = checkpoint.sizes;
-    let total = position
-        .listed
-        .max(decider + if follower > 0 { follower.max(decider) } else { 0 });
+    let total = position.listed.max(decider + if follower > 0 { follower.max(decider) } else { 0 });
     let spent_ms = now.0.saturating_sub(checkpoint.began_ms);
     SyncProgress {
         keys: position.listed,
@@ -75,11 +68,7 @@ fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
 
 impl PairStats {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            stopped_at: now,
-            why: "its relay has not started".to_owned(),
-            ..Self::default()
-        }
+        Self { stopped_at: now, why: "its relay has not started".to_owned(), ..Self::default() }
     }
 
     /// Records that the relay stopped or failed to start. Returns whether this is worth logging: it
@@ -103,20 +92,12 @@ impl PairStats {
         counted.replaced += counts.replaced;
         counted.conflicts_today += counts.conflicts.values().sum::<u64>();
         add_counts(&mut counted.conflicts, &counts.conflicts);
-        for what in counts
-            .unsupported
-            .keys()
-            .filter(|what| !counted.unfit.contains_key(*what))
-        {
+        for what in counts.unsupported.keys().filter(|what| !counted.unfit.contains_key(*what)) {
             warn!(target: "cfgserver::keeper", server, what, "clients send writes that are not relayed");
         }
         add_counts(&mut counted.unfit, &counts.unsupported);
         let recent = counts.recent.iter().map(|conflict| {
-            let [own, other] = if conflict.side == RelaySide::Decider {
-                regions
-            } else {
-                [regions[1], regions[0]]
-            };
+            let [own, other] = if conflict.side == RelaySide::Decider { regions } else { [regions[1], regions[0]] };
             let text = format!(
                 "{} in {own} conflicted with a write in {other}; the write in {} came last",
                 conflict.command, regions[1]
@@ -143,11 +124,7 @@ impl PairStats {
     ) {
         let unsettled = relay.unsettled_keys() as u64;
         let big = relay.big_keys().take(EXAMPLES_MAX).map(|big| {
-            let size = if big.elements > 1 {
-                count(big.elements, "element")
-            } else {
-                data_size(big.bytes)
-            };
+            let size = if big.elements > 1 { count(big.elements, "element") } else { data_size(big.bytes) };
             example(
                 server,
                 &big.key,
@@ -181,10 +158,7 @@ impl PairStats {
     /// Records the skew between each primary's clock and the keeper's.
     pub(super) fn record_clock_skew(&mut self, differences: [(DurationMs, Address); 2]) {
         if let Some((report, _)) = &mut self.running {
-            report.wrong_clock = differences
-                .into_iter()
-                .filter(|(ms, _)| *ms > JOINED_CLOCK_SKEW_MS_MAX)
-                .max();
+            report.wrong_clock = differences.into_iter().filter(|(ms, _)| *ms > JOINED_CLOCK_SKEW_MS_MAX).max();
         }
     }
 
@@ -243,41 +217,27 @@ impl PairStats {
     pub(super) fn inherit(&mut self, other: &Self, now: Timestamp) {
         self.begin_day(now);
         let mut counts = other.counts(now);
-        std::mem::take(&mut counts.lost)
-            .into_iter()
-            .for_each(|lost| self.record_outdated(lost));
+        std::mem::take(&mut counts.lost).into_iter().for_each(|lost| self.record_outdated(lost));
         self.counted.merge(&counts);
     }
 
     pub(super) fn counts(&self, now: Timestamp) -> JoinedReport {
-        let conflicts_today = if self.day == now.0 / DAY_MS {
-            self.counted.conflicts_today
-        } else {
-            0
-        };
-        JoinedReport {
-            conflicts_today,
-            ..self.counted.clone()
-        }
+        let conflicts_today = if self.day == now.0 / DAY_MS { self.counted.conflicts_today } else { 0 };
+        JoinedReport { conflicts_today, ..self.counted.clone() }
     }
 
     pub(super) fn report(&self, pair: &RelayPair, now: Instant, wall: Timestamp) -> JoinedReport {
         let (mut report, server) = (JoinedReport::default(), || pair.server.clone());
         match &self.running {
             Some((running, decider)) => {
-                report = JoinedReport {
-                    turned: u64::from(*decider != pair.decider),
-                    ..running.clone()
-                }
+                report = JoinedReport { turned: u64::from(*decider != pair.decider), ..running.clone() }
             }
             None if self.is_undecided => (report.failing, report.undecided) = (1, [server()].into()),
             None if now.since(self.stopped_at) < FAULT_MS => report.starting = 1,
             None => (report.failing, report.faults) = (1, [(server(), self.why.clone())].into()),
         }
         if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < FAULT_MS / 4) {
-            report
-                .faults
-                .insert(server(), format!("writes from the other region are blocked: {why}"));
+            report.faults.insert(server(), format!("writes from the other region are blocked: {why}"));
         }
         (report.compared_at, report.compared_order) = self.compared;
         report.skipped = self.skipped;

@@ -102,37 +102,21 @@ pub(super) async fn start_relay(
 ) -> Result<StartedRelay, RelayStopReason> {
     // Claim nothing while this relay cannot run: a claim is a write, and stops the previous relay.
     if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
-        return Err(RelayStopReason::Fault(format!(
-            "no keeper in {} is reachable",
-            side.region
-        )));
+        return Err(RelayStopReason::Fault(format!("no keeper in {} is reachable", side.region)));
     }
     let ((mut one, scripts), (mut other, other_scripts)) =
         tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;
-    let mut wish = DesiredRoles {
-        epoch: pair.epoch,
-        decider: pair.decider,
-        fill: pair.fill,
-        flush: pair.flush,
-    };
+    let mut wish = DesiredRoles { epoch: pair.epoch, decider: pair.decider, fill: pair.fill, flush: pair.flush };
     for primary in [&mut one, &mut other] {
         if wish.flush > 0
-            && primary
-                .query(request(["EVAL", MAY_FLUSH_SCRIPT, "0"]), REPLY_TIMEOUT)
-                .await?
-                != Reply::Integer(1)
+            && primary.query(request(["EVAL", MAY_FLUSH_SCRIPT, "0"]), REPLY_TIMEOUT).await? != Reply::Integer(1)
         {
             warn!(target: "cfgserver::keeper", joined = pair.joined, primary = %primary.address, "not flushed: FLUSHDB is disabled");
             wish.flush = 0;
         }
     }
-    let number = random::bytes()
-        .map(u64::from_le_bytes)
-        .map_err(|error| RelayStopReason::Fault(error.to_string()))?;
-    let claim = BatchStamp {
-        relay: number,
-        batch: 0,
-    };
+    let number = random::bytes().map(u64::from_le_bytes).map_err(|error| RelayStopReason::Fault(error.to_string()))?;
+    let claim = BatchStamp { relay: number, batch: 0 };
     let first = look(&mut one, &pair.sides[0], claim).await?;
     let second = look(&mut other, &pair.sides[1], claim).await?;
     // Claim the first side again, to detect another relay that has claimed it in the meantime.
@@ -146,10 +130,7 @@ pub(super) async fn start_relay(
         |side: usize| !seen[side].has_mark && seen[1 - side].has_mark && seen[side].info.evicted_keys > 0;
     match (0..2).find(|side| may_be_evicted(*side)) {
         Some(side) if keeper.clock.now().since(*gaps.mark.get_or_insert(keeper.clock.now())) < EVICTED_MARK_MS => {
-            return Err(RelayStopReason::Fault(format!(
-                "{}: its mark is missing",
-                pair.sides[side].primary
-            )));
+            return Err(RelayStopReason::Fault(format!("{}: its mark is missing", pair.sides[side].primary)));
         }
         Some(_) => {}
         None => gaps.mark = None,
@@ -166,9 +147,7 @@ pub(super) async fn start_relay(
     if begins_fill && start.checkpoint.is_repeated && checkpoint.is_none() {
         let now = keeper.clock.now();
         if now.since(*gaps.checkpoint.get_or_insert(now)) < FILL_HANDOVER_MS {
-            return Err(RelayStopReason::Fault(
-                "waiting for the keeper that began the initial sync".to_owned(),
-            ));
+            return Err(RelayStopReason::Fault("waiting for the keeper that began the initial sync".to_owned()));
         }
     }
     let names = if seen[follower].found.has_unsettled_keys && !begins_fill {
@@ -185,10 +164,7 @@ pub(super) async fn start_relay(
         }
         unknown.extend(stranded::unknown_loss(keeper, side, losses, history).await);
     }
-    let mut after_fork = start
-        .after_fork
-        .clone()
-        .map(|(id, range)| WritesAfterFork::new(&id, range));
+    let mut after_fork = start.after_fork.clone().map(|(id, range)| WritesAfterFork::new(&id, range));
     if let Some(writes) = &mut after_fork {
         stranded::read_after_fork(keeper, &pair.sides[decider], writes).await;
     }
@@ -210,13 +186,7 @@ pub(super) async fn start_relay(
         let first = claim_request(primary, [behind, mark.text(), arg(forgets)]);
         let asked_at = keeper.clock.now();
         let replies = primary.call(&[first, request(["TIME"])], REPLY_TIMEOUT).await?;
-        times[side] = (
-            replies
-                .last()
-                .and_then(milliseconds)
-                .ok_or_else(|| primary.unexpected_reply())?,
-            asked_at,
-        );
+        times[side] = (replies.last().and_then(milliseconds).ok_or_else(|| primary.unexpected_reply())?, asked_at);
     }
     let (joined, server, decides) = (&pair.joined, &pair.server, &pair.sides[decider].region);
     match start.marks[follower].filling {
@@ -231,12 +201,7 @@ pub(super) async fn start_relay(
             warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay running, starting initial sync")
         }
     }
-    let ClaimResult {
-        found,
-        has_mark,
-        has_started_empty,
-        ..
-    } = &seen[follower];
+    let ClaimResult { found, has_mark, has_started_empty, .. } = &seen[follower];
     let has_lost_history = |mark: &RelayMark| {
         mark.epoch == start.marks[decider].epoch && found.history.shared_until(&mark.id, 0).is_none()
     };
@@ -245,11 +210,7 @@ pub(super) async fn start_relay(
     if !start.resumes_fill {
         // Clients may write between the look at a side and its flush.
         let size = |side: usize| {
-            if seen[side].found.is_empty {
-                u64::from(start.flushes)
-            } else {
-                seen[side].info.keys.max(1)
-            }
+            if seen[side].found.is_empty { u64::from(start.flushes) } else { seen[side].info.keys.max(1) }
         };
         start.checkpoint.sizes = [decider, follower].map(size);
         start.checkpoint.has_only_new_keys = has_only_new_keys;
@@ -263,14 +224,8 @@ pub(super) async fn start_relay(
         release: seen[side].info.release.clone(),
     };
     let [one, other] = primaries;
-    let abandoned = std::mem::take(gaps)
-        .stranded
-        .into_iter()
-        .filter(|saved| !is_current(saved));
-    let sides = [
-        claimed(0, one, feed, scripts),
-        claimed(1, other, other_feed, other_scripts),
-    ];
+    let abandoned = std::mem::take(gaps).stranded.into_iter().filter(|saved| !is_current(saved));
+    let sides = [claimed(0, one, feed, scripts), claimed(1, other, other_feed, other_scripts)];
     Ok(StartedRelay {
         start,
         sides,
@@ -314,11 +269,7 @@ fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, RelayStopReason> 
 
 fn claim_request<const N: usize>(primary: &PrimaryConnection, arguments: [Bytes; N]) -> Vec<Bytes> {
     let keys = [primary.mark_key.clone(), arg(UNSETTLED_SET_KEY)];
-    request(["EVAL", CLAIM_SCRIPT, "2"])
-        .into_iter()
-        .chain(keys)
-        .chain(arguments)
-        .collect()
+    request(["EVAL", CLAIM_SCRIPT, "2"]).into_iter().chain(keys).chain(arguments).collect()
 }
 
 /// Claims a side, and reads its mark and replication state.
@@ -327,11 +278,7 @@ async fn look(
     side: &PairSide,
     claim: BatchStamp,
 ) -> Result<ClaimResult, RelayStopReason> {
-    let requests = [
-        claim_request(primary, [arg(claim)]),
-        request(["EXISTS", UNSETTLED_SET_KEY]),
-        request(["INFO"]),
-    ];
+    let requests = [claim_request(primary, [arg(claim)]), request(["EXISTS", UNSETTLED_SET_KEY]), request(["INFO"])];
     let replies = primary.call(&requests, REPLY_TIMEOUT).await?;
     let [text, Reply::Integer(names), Reply::Bulk(info)] = replies.as_slice() else {
         return Err(primary.unexpected_reply());
@@ -356,10 +303,7 @@ async fn look(
         stream_start: None,
         head: facts.primary_offset,
         retained_after: 0,
-        is_empty: keys_per_database(&String::from_utf8_lossy(info))
-            .get(&0)
-            .copied()
-            .unwrap_or(0)
+        is_empty: keys_per_database(&String::from_utf8_lossy(info)).get(&0).copied().unwrap_or(0)
             <= u64::from(has_mark) + names.unsigned_abs(),
         has_unsettled_keys: *names > 0,
     };
@@ -388,14 +332,8 @@ async fn find_stream_start(
     open(found.head).await?;
     let mut starts = BTreeSet::new();
     for (_, target) in keeper_targets(side, tls) {
-        let current = stranded::list_later(&target, side, id)
-            .await
-            .and_then(|mut all| all.pop());
-        starts.extend(
-            current
-                .filter(|(its, _)| its == id)
-                .map(|(_, first)| first.saturating_sub(1)),
-        );
+        let current = stranded::list_later(&target, side, id).await.and_then(|mut all| all.pop());
+        starts.extend(current.filter(|(its, _)| its == id).map(|(_, first)| first.saturating_sub(1)));
     }
     for start in starts.into_iter().filter(|start| *start < found.head) {
         if let Some(mut feed) = open(start).await?
@@ -425,11 +363,7 @@ async fn open_streams(
         let open = |side: usize| {
             KeeperStream::open(
                 &pair.sides[side],
-                if side == start.decider {
-                    RelaySide::Decider
-                } else {
-                    RelaySide::Follower
-                },
+                if side == start.decider { RelaySide::Decider } else { RelaySide::Follower },
                 &found[side].history.id,
                 start.read_after[side],
                 &keeper.config.tls,
@@ -467,9 +401,7 @@ async fn open_streams(
 async fn names(primary: &mut PrimaryConnection) -> Result<Vec<Bytes>, RelayStopReason> {
     let (mut names, mut cursor) = (Vec::new(), Some(arg(FIRST_CURSOR)));
     while let Some(from) = cursor {
-        let (page, next) = primary
-            .scan(&["SSCAN", UNSETTLED_SET_KEY].map(arg), &from, NAMES_AT_ONCE)
-            .await?;
+        let (page, next) = primary.scan(&["SSCAN", UNSETTLED_SET_KEY].map(arg), &from, NAMES_AT_ONCE).await?;
         names.extend(page);
         cursor = next;
     }

@@ -59,10 +59,8 @@ impl KeySample {
 /// Counts the group's writes during each check, until the task is dropped.
 pub(super) async fn check(keeper: &Keeper, kept: &HostedGroup) {
     let mut wanted = kept.desired.subscribe();
-    while let Ok(Some(until)) = wanted
-        .wait_for(|group| group.checked_until.is_some())
-        .await
-        .map(|group| group.checked_until)
+    while let Ok(Some(until)) =
+        wanted.wait_for(|group| group.checked_until.is_some()).await.map(|group| group.checked_until)
     {
         let counting = async {
             _ = count(keeper, kept, until).await;
@@ -88,10 +86,7 @@ async fn count(keeper: &Keeper, kept: &HostedGroup, until: Timestamp) -> anyhow:
         {
             let mut report = lock(&keeper.joined.check);
             report.take_if(|report| report.until != until);
-            let report = report.get_or_insert_with(|| StreamCheckReport {
-                until,
-                ..StreamCheckReport::default()
-            });
+            let report = report.get_or_insert_with(|| StreamCheckReport { until, ..StreamCheckReport::default() });
             let counts = report.groups.entry(kept.name.clone()).or_default();
             add(counts, &mut units, &mut sample);
             if big > 0 {

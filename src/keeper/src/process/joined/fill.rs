@@ -32,10 +32,9 @@ impl KeyScanner<'_> {
         let mut both = self.connect().await?;
         let is_saving = lock(&self.shared.relay).filling() == FillMode::Saving;
         let checkpoint = lock(&self.shared.relay).fill_checkpoint().clone();
-        let mut position = checkpoint.position.unwrap_or_else(|| ScanPosition {
-            cursor: arg(FIRST_CURSOR),
-            ..ScanPosition::default()
-        });
+        let mut position = checkpoint
+            .position
+            .unwrap_or_else(|| ScanPosition { cursor: arg(FIRST_CURSOR), ..ScanPosition::default() });
         let has_own_keys = checkpoint.sizes[1] > 0;
         if has_own_keys && checkpoint.has_only_new_keys && position.listed == 0 {
             self.keep_new_keys(&mut both).await?;
@@ -75,11 +74,7 @@ impl KeyScanner<'_> {
             let mut new = by_digests(both, &keys, |[own, other]| own.is_empty() && !other.is_empty()).await?;
             let is_replaced = |[own, other]: [&Bytes; 2]| own != other && !own.is_empty() && !other.starts_with(OPAQUE);
             let replaced = by_digests(both, &keys, is_replaced).await?;
-            let starts = Vec::from_iter(
-                replaced
-                    .iter()
-                    .map(|key| vec![arg("GETRANGE"), key.clone(), arg(0), arg(20)]),
-            );
+            let starts = Vec::from_iter(replaced.iter().map(|key| vec![arg("GETRANGE"), key.clone(), arg(0), arg(20)]));
             let replies = both[1].link.call(&starts, BULK_REPLY_TIMEOUT).await;
             let is_whole_value = |reply: &Reply| match reply {
                 Reply::Bulk(start) => String::from_utf8_lossy(start).parse::<f64>().is_err(),
@@ -87,11 +82,7 @@ impl KeyScanner<'_> {
             };
             let replies = replies.map_err(RelayStopReason::of(both[1].address))?;
             new.extend(
-                replaced
-                    .into_iter()
-                    .zip(replies)
-                    .filter(|(_, reply)| is_whole_value(reply))
-                    .map(|(key, _)| key),
+                replaced.into_iter().zip(replies).filter(|(_, reply)| is_whole_value(reply)).map(|(key, _)| key),
             );
             self.until(Relay::wants_keys).await;
             lock(&self.shared.relay).send_back(&new);
@@ -134,9 +125,7 @@ impl KeyScanner<'_> {
                 .zip(replies.chunks(2))
                 .filter_map(|(key, replies)| saved_value(replies)?.command(key))
                 .collect();
-            let RelaySession {
-                keeper, pair, account, ..
-            } = self.session;
+            let RelaySession { keeper, pair, account, .. } = self.session;
             save(keeper, &pair.sides[1 - self.decider_index].group, commands, account).await;
         }
         Ok(())
@@ -148,10 +137,7 @@ fn saved_value(replies: &[Reply]) -> Option<KeyDump> {
     let [Reply::Bulk(dump), Reply::Integer(at)] = replies else {
         return None;
     };
-    Some(KeyDump::Dump {
-        dump: dump.clone(),
-        expires_ms: (*at).max(0).unsigned_abs(),
-    })
+    Some(KeyDump::Dump { dump: dump.clone(), expires_ms: (*at).max(0).unsigned_abs() })
 }
 
 /// With `is_for_absent`, only keys that the decider lacks count.

@@ -68,11 +68,7 @@ impl KeyScanner<'_> {
             // Stop watching the suspect keys of a comparison that a new request has interrupted.
             lock(&self.shared.relay).watch(Vec::new());
             let done = lock(self.session.account).compared_order();
-            _ = tokio::time::timeout(
-                Duration::from_millis(rest_ms),
-                wanted.wait_for(|pair| pair.compare > done),
-            )
-            .await;
+            _ = tokio::time::timeout(Duration::from_millis(rest_ms), wanted.wait_for(|pair| pair.compare > done)).await;
             let order = wanted.borrow().compare;
             let skipped = tokio::select! {
                 compared = Box::pin(self.compare(order > done)) => compared?,
@@ -177,8 +173,7 @@ impl KeyScanner<'_> {
                 };
                 suspects.extend(by_digests(&mut both, &keys, differs).await?);
                 if suspects.len() >= SUSPECTS_MAX {
-                    self.look_again(&mut both, std::mem::take(&mut suspects), evicts)
-                        .await?;
+                    self.look_again(&mut both, std::mem::take(&mut suspects), evicts).await?;
                 }
                 self.wait_for_turn(keys.len(), is_hurried).await;
                 cursor = next;
@@ -195,9 +190,7 @@ impl KeyScanner<'_> {
         let keeper = self.session.keeper;
         let turn = {
             let mut next = lock(&keeper.joined.compares_at);
-            *next = (*next)
-                .max(keeper.clock.now())
-                .plus(PAGE_MS.max(keys as DurationMs * KEY_MS));
+            *next = (*next).max(keeper.clock.now()).plus(PAGE_MS.max(keys as DurationMs * KEY_MS));
             *next
         };
         keeper.clock.sleep_until(turn).await;
@@ -227,9 +220,7 @@ impl KeyScanner<'_> {
         let defects = lock(&self.shared.relay).repair(still);
         self.shared.wakeup.notify_one();
         if !defects.is_empty() && evicts == [false; 2] {
-            let RelaySession {
-                keeper, pair, account, ..
-            } = self.session;
+            let RelaySession { keeper, pair, account, .. } = self.session;
             error!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = defects.len(), "keys diverged for no known reason, copying them");
             lock(account).record_diverged_keys(&defects, &pair.server, keeper.clock.wall());
         }
@@ -248,10 +239,7 @@ pub(super) async fn by_digests(
     let [decider, follower] = both;
     let (own, others) = tokio::try_join!(digests(decider, &keys), digests(follower, &keys))?;
     let all = keys.into_iter().zip(own.iter().zip(&others));
-    Ok(all
-        .filter(|(_, (own, other))| counts([own, other]))
-        .map(|(key, _)| key)
-        .collect())
+    Ok(all.filter(|(_, (own, other))| counts([own, other])).map(|(key, _)| key).collect())
 }
 
 async fn digests(primary: &mut PrimaryConnection, keys: &[Bytes]) -> Result<Vec<Bytes>, RelayStopReason> {
@@ -259,17 +247,11 @@ async fn digests(primary: &mut PrimaryConnection, keys: &[Bytes]) -> Result<Vec<
     let mut parts: Vec<(&[Bytes], Vec<Bytes>)> = keys.chunks(HURRIED_KEYS).map(|keys| (keys, Vec::new())).collect();
     // The script returns early when it has done too much work, so repeat it for the remaining keys.
     loop {
-        let open: Vec<_> = parts
-            .iter_mut()
-            .filter(|(keys, found)| found.len() < keys.len())
-            .collect();
+        let open: Vec<_> = parts.iter_mut().filter(|(keys, found)| found.len() < keys.len()).collect();
         if open.is_empty() {
             return Ok(parts.into_iter().flat_map(|(_, found)| found).collect());
         }
-        let requests: Vec<_> = open
-            .iter()
-            .map(|(keys, found)| [&first, &keys[found.len()..]].concat())
-            .collect();
+        let requests: Vec<_> = open.iter().map(|(keys, found)| [&first, &keys[found.len()..]].concat()).collect();
         for ((_, found), reply) in open.into_iter().zip(primary.call(&requests, BULK_REPLY_TIMEOUT).await?) {
             match reply {
                 Reply::Array(digests) if !digests.is_empty() => found.extend(bulks(&digests)),

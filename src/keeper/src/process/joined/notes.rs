@@ -37,11 +37,7 @@ const RESTORE_MS: DurationMs = 1_000;
 /// Publishes notes whenever the group is joined, until the task is dropped.
 pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
     let (mut wanted, mut failed_at) = (kept.desired.subscribe(), None);
-    while let Ok(group) = wanted
-        .wait_for(|group| group.is_joined)
-        .await
-        .map(|group| group.clone())
-    {
+    while let Ok(group) = wanted.wait_for(|group| group.is_joined).await.map(|group| group.clone()) {
         let Some(primary) = group.sources.last() else { return };
         let target = InstanceTarget::new(*primary, &group.login).with_tls(&keeper.config.tls);
         let Err(error) = tokio::select! {
@@ -51,10 +47,7 @@ pub(super) async fn publish_notes(keeper: &Keeper, kept: &HostedGroup) {
         let now = keeper.clock.now();
         if now.since(*failed_at.get_or_insert(now)) >= FAULT_MS {
             let why = format!("cannot annotate its stream for joined pools: {primary}: {error:#}");
-            if lock(&keeper.joined.unnoted)
-                .insert(kept.name.clone(), why.clone())
-                .is_none()
-            {
+            if lock(&keeper.joined.unnoted).insert(kept.name.clone(), why.clone()).is_none() {
                 warn!(target: "cfgserver::keeper", group = %kept.name, why, "cannot distinguish expirations from deletions");
             }
             tokio::time::sleep(REPLY_TIMEOUT).await;
@@ -74,19 +67,10 @@ async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Res
 /// transaction.
 pub(super) async fn stream_head(link: &mut Link) -> anyhow::Result<(String, u64, ServerRelease)> {
     let info = ask(link, request(["INFO"]), REPLY_TIMEOUT).await?;
-    let InstanceInfo {
-        role,
-        lineage,
-        primary_offset,
-        release,
-        ..
-    } = parse_info(info.as_text().unwrap_or_default().as_bytes())?;
+    let InstanceInfo { role, lineage, primary_offset, release, .. } =
+        parse_info(info.as_text().unwrap_or_default().as_bytes())?;
     ensure!(role == Role::Primary, "it is not a primary");
-    Ok((
-        lineage.context("it reports no replication ID")?.replid.to_string(),
-        primary_offset,
-        release,
-    ))
+    Ok((lineage.context("it reports no replication ID")?.replid.to_string(), primary_offset, release))
 }
 
 async fn event_setting(link: &mut Link) -> anyhow::Result<String> {
@@ -105,9 +89,7 @@ async fn enable_events(link: &mut Link, is_managed: bool) -> anyhow::Result<Stri
         true if is_managed => {}
         has_notes => {
             let changed = ask(link, request(["CONFIG", "SET", SETTING, &wanted]), REPLY_TIMEOUT).await;
-            changed
-                .map(drop)
-                .or_else(|error| if has_notes { Ok(()) } else { Err(error) })?;
+            changed.map(drop).or_else(|error| if has_notes { Ok(()) } else { Err(error) })?;
         }
     }
     event_setting(link).await
@@ -128,9 +110,7 @@ async fn events_until(
             }
         }
     };
-    tokio::time::timeout(PUBLISH_TIMEOUT, reading)
-        .await
-        .context("no reply")?
+    tokio::time::timeout(PUBLISH_TIMEOUT, reading).await.context("no reply")?
 }
 
 fn take_event(noter: &mut StreamAnnotator, pushed: &PubSubEvent) -> anyhow::Result<()> {
@@ -173,20 +153,12 @@ async fn note(
     let is_beginning = |words: &[Bytes]| words.last() == Some(&beginning);
     ask(
         &mut link,
-        [
-            &request(["PUBLISH", SIGNAL_CHANNEL])[..],
-            std::slice::from_ref(&beginning),
-        ]
-        .concat(),
+        [&request(["PUBLISH", SIGNAL_CHANNEL])[..], std::slice::from_ref(&beginning)].concat(),
         PUBLISH_TIMEOUT,
     )
     .await?;
-    events_until(
-        &mut events,
-        None,
-        |pushed| matches!(pushed, PubSubEvent::Message { text, .. } if *text == beginning),
-    )
-    .await?;
+    events_until(&mut events, None, |pushed| matches!(pushed, PubSubEvent::Message { text, .. } if *text == beginning))
+        .await?;
     events.change("UNSUBSCRIBE", SIGNAL_CHANNEL);
     let mark_key = group.peer.as_ref().map(|peer| arg(format_args!("{MARK_PREFIX}{peer}")));
     let mut mark = match &mark_key {
@@ -199,10 +171,7 @@ async fn note(
     };
     let (mut noter, mut head): (Option<StreamAnnotator>, _) = (None, None);
     loop {
-        match mark_key
-            .as_ref()
-            .zip(noter.as_ref().and_then(StreamAnnotator::evicted_mark))
-        {
+        match mark_key.as_ref().zip(noter.as_ref().and_then(StreamAnnotator::evicted_mark)) {
             Some((key, text)) => restore_mark(&mut link, [key, text], feed.offset(), &mut head).await?,
             None => head = None,
         }
@@ -266,10 +235,8 @@ async fn publish(
 ) -> anyhow::Result<()> {
     if noter.needs_events() {
         events.ping();
-        let (arrived, present) = tokio::join!(
-            events_until(events, Some(noter), |pushed| *pushed == PubSubEvent::Pong),
-            event_setting(link)
-        );
+        let (arrived, present) =
+            tokio::join!(events_until(events, Some(noter), |pushed| *pushed == PubSubEvent::Pong), event_setting(link));
         arrived?;
         // With a different setting, an expiry could be mistaken for a client's deletion, or the reverse.
         ensure!(present? == setting, "{SETTING} has changed");

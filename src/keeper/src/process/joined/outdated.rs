@@ -86,16 +86,13 @@ fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {
         return Err(io::Error::other("the daily file is limited to 1 GiB"));
     }
     // Truncate after a failed write: a partial command would make all later ones unreadable.
-    file.write_all(bytes)
-        .or_else(|error| file.set_len(length).and(Err(error)))
+    file.write_all(bytes).or_else(|error| file.set_len(length).and(Err(error)))
 }
 
 fn remove_old(folder: &Path, now: Timestamp) -> io::Result<()> {
     let (oldest, _) = Timestamp(now.0.saturating_sub(KEPT_DAYS * DAY_MS)).date_and_time();
     let files = list(folder)?.into_values().flatten();
-    files
-        .filter(|file| file.date < oldest)
-        .try_for_each(|file| fs::remove_file(file.path))
+    files.filter(|file| file.date < oldest).try_for_each(|file| fs::remove_file(file.path))
 }
 
 /// A file of saved writes, as it was when the folder was listed.
@@ -160,9 +157,7 @@ fn count_commands(file: &SavedFile) -> io::Result<u64> {
         if length == 0 {
             return Ok(count);
         }
-        commands
-            .push(&buffer[..length], |_| count += 1)
-            .map_err(io::Error::other)?;
+        commands.push(&buffer[..length], |_| count += 1).map_err(io::Error::other)?;
     }
 }
 
@@ -175,10 +170,7 @@ mod tests {
     #[test]
     fn later_conflicts_do_not_hide_a_file_of_stranded_writes() {
         let mut stats = PairStats::new(Instant(0));
-        for (name, at) in ["2030-01-01", "2030-01-01-77-stranded", "2030-01-02"]
-            .into_iter()
-            .zip(1..)
-        {
+        for (name, at) in ["2030-01-01", "2030-01-01-77-stranded", "2030-01-02"].into_iter().zip(1..) {
             stats.record_outdated(SupersededWrites {
                 writes: 1,
                 at: Timestamp(at),

@@ -34,15 +34,9 @@ impl PrimaryConnection {
     pub(super) async fn connect(pair: &RelayPair, side: usize, tls: &Tls) -> Result<Self, RelayStopReason> {
         let address = pair.sides[side].primary;
         let target = InstanceTarget::new(address, &pair.sides[side].login).with_tls(tls);
-        let link = Link::connect_for_data(&target, REPLY_TIMEOUT)
-            .await
-            .map_err(RelayStopReason::of(address))?;
+        let link = Link::connect_for_data(&target, REPLY_TIMEOUT).await.map_err(RelayStopReason::of(address))?;
         let mark = arg(format_args!("{MARK_PREFIX}{}", pair.sides[1 - side].group));
-        Ok(Self {
-            address,
-            link,
-            mark_key: mark,
-        })
+        Ok(Self { address, link, mark_key: mark })
     }
 
     /// Pipelines the requests and returns their replies. Any error reply fails the call.
@@ -51,27 +45,20 @@ impl PrimaryConnection {
         requests: &[Vec<Bytes>],
         limit: Duration,
     ) -> Result<Vec<Reply>, RelayStopReason> {
-        let replies = self
-            .link
-            .call(requests, limit)
-            .await
-            .map_err(RelayStopReason::of(self.address))?;
+        let replies = self.link.call(requests, limit).await.map_err(RelayStopReason::of(self.address))?;
         replies.into_iter().map(|reply| self.check_reply(reply)).collect()
     }
 
     pub(super) async fn query(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, RelayStopReason> {
-        self.call(&[request], limit)
-            .await?
-            .pop()
-            .ok_or_else(|| self.unexpected_reply())
+        self.call(&[request], limit).await?.pop().ok_or_else(|| self.unexpected_reply())
     }
 
     /// Converts an error reply into a reason to stop the relay.
     pub(super) fn check_reply(&self, reply: Reply) -> Result<Reply, RelayStopReason> {
         match reply {
-            Reply::Error(why) if why.starts_with("GAP") => Err(RelayStopReason::Restart(
-                "a side has lost its mark, or has the mark of another relay",
-            )),
+            Reply::Error(why) if why.starts_with("GAP") => {
+                Err(RelayStopReason::Restart("a side has lost its mark, or has the mark of another relay"))
+            }
             Reply::Error(why) if why.starts_with("LATE") => {
                 Err(RelayStopReason::Restart("writes were delayed in transit"))
             }

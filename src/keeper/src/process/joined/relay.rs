@@ -67,9 +67,7 @@ pub(super) struct RelaySession<'a> {
 impl Drop for RelaySession<'_> {
     fn drop(&mut self) {
         let undelivered = std::mem::take(&mut *lock(&self.undelivered));
-        undelivered
-            .into_iter()
-            .for_each(|saved| lock(self.account).record_outdated(saved));
+        undelivered.into_iter().for_each(|saved| lock(self.account).record_outdated(saved));
     }
 }
 
@@ -113,14 +111,7 @@ struct SideConnection {
 
 impl SideConnection {
     fn new(claimed: ClaimedSide, now: Instant) -> Self {
-        Self {
-            claimed,
-            sent: VecDeque::new(),
-            blocked_ms: 0,
-            replied_at: now,
-            received_at: now,
-            refusal: None,
-        }
+        Self { claimed, sent: VecDeque::new(), blocked_ms: 0, replied_at: now, received_at: now, refusal: None }
     }
 
     fn send(&mut self, script: Script, arguments: Vec<Bytes>, sent: InFlightScriptCall) {
@@ -130,10 +121,7 @@ impl SideConnection {
             Bytes::from_static(b"1"),
             self.claimed.primary.mark_key.clone(),
         ];
-        self.claimed
-            .primary
-            .link
-            .queue(&Vec::from_iter(first.into_iter().chain(arguments)));
+        self.claimed.primary.link.queue(&Vec::from_iter(first.into_iter().chain(arguments)));
         self.blocked_ms += sent.blocks_ms;
         self.sent.push_back(sent);
     }
@@ -154,36 +142,16 @@ impl SideConnection {
     }
 
     fn look_up(&mut self, lookup: ExpiryLookup, now: Instant) {
-        let sent = InFlightScriptCall {
-            at: now,
-            limit_ms: REPLY_TIMEOUT_MS,
-            blocks_ms: 0,
-            purpose: CallPurpose::Lookup,
-        };
-        self.send(
-            Script::Lookup,
-            [lookup.prefix].into_iter().chain(lookup.keys).collect(),
-            sent,
-        );
+        let sent =
+            InFlightScriptCall { at: now, limit_ms: REPLY_TIMEOUT_MS, blocks_ms: 0, purpose: CallPurpose::Lookup };
+        self.send(Script::Lookup, [lookup.prefix].into_iter().chain(lookup.keys).collect(), sent);
     }
 
     fn ask(&mut self, question: CopyRequest, now: Instant) {
-        let CopyRequest {
-            relay,
-            number,
-            keys,
-            includes_big: takes_big,
-            members,
-        } = question;
-        let (elements, limit_ms) = if takes_big {
-            (0, BIG_REPLY_TIMEOUT_MS)
-        } else {
-            (BIG_ELEMENTS, 2 * REPLY_TIMEOUT_MS)
-        };
-        let mut arguments = vec![
-            arg(format_args!("{relay:x}")),
-            RelaySignal::Fence { relay, number }.text(),
-        ];
+        let CopyRequest { relay, number, keys, includes_big: takes_big, members } = question;
+        let (elements, limit_ms) =
+            if takes_big { (0, BIG_REPLY_TIMEOUT_MS) } else { (BIG_ELEMENTS, 2 * REPLY_TIMEOUT_MS) };
+        let mut arguments = vec![arg(format_args!("{relay:x}")), RelaySignal::Fence { relay, number }.text()];
         let script = if let Some((kind, names)) = members {
             let types = MEMBER_TYPES.iter().filter(|(its, ..)| *its == kind);
             arguments.push(arg(COPY_BYTES));
@@ -237,13 +205,12 @@ impl SideConnection {
         }
         let limit_ms = self.sent.iter().map(|sent| sent.limit_ms).max();
         match self.sent.front().zip(limit_ms) {
-            Some((first, limit_ms)) if now.since(first.at.max(self.replied_at)) > limit_ms => Err(
-                RelayStopReason::Fault(format!("{}: no reply", self.claimed.primary.address)),
-            ),
-            None if now.since(self.received_at) > STREAM_TIMEOUT_MS => Err(RelayStopReason::Fault(format!(
-                "keeper {}: the stream is not arriving",
-                self.claimed.feed.keeper
-            ))),
+            Some((first, limit_ms)) if now.since(first.at.max(self.replied_at)) > limit_ms => {
+                Err(RelayStopReason::Fault(format!("{}: no reply", self.claimed.primary.address)))
+            }
+            None if now.since(self.received_at) > STREAM_TIMEOUT_MS => {
+                Err(RelayStopReason::Fault(format!("keeper {}: the stream is not arriving", self.claimed.feed.keeper)))
+            }
             _ => Ok(()),
         }
     }
@@ -254,30 +221,20 @@ fn value(reply: &Reply) -> Option<KeyDump> {
         return (*reply == Reply::Integer(0)).then_some(KeyDump::Absent);
     };
     Some(match parts.as_slice() {
-        [Reply::Bulk(dump), Reply::Integer(at)] => KeyDump::Dump {
-            dump: dump.clone(),
-            expires_ms: at.unsigned_abs(),
-        },
+        [Reply::Bulk(dump), Reply::Integer(at)] => KeyDump::Dump { dump: dump.clone(), expires_ms: at.unsigned_abs() },
         [Reply::Bulk(name), Reply::Integer(elements), Reply::Integer(bytes)] => KeyDump::Big {
             elements: elements.unsigned_abs(),
             bytes: bytes.unsigned_abs(),
-            kind: MEMBER_TYPES
-                .iter()
-                .find(|(_, its, _)| name == its)
-                .map(|(kind, ..)| *kind),
+            kind: MEMBER_TYPES.iter().find(|(_, its, _)| name == its).map(|(kind, ..)| *kind),
         },
         [Reply::Array(members), Reply::Integer(at)] => {
             let member = |reply| match value(reply)? {
-                KeyDump::Dump { dump, expires_ms } => Some(Some(MemberValue {
-                    value: dump,
-                    expiry: KeyExpiry(expires_ms),
-                })),
+                KeyDump::Dump { dump, expires_ms } => {
+                    Some(Some(MemberValue { value: dump, expiry: KeyExpiry(expires_ms) }))
+                }
                 other => (other == KeyDump::Absent).then_some(None),
             };
-            KeyDump::Members(
-                members.iter().map(member).collect::<Option<_>>()?,
-                KeyExpiry(at.unsigned_abs()),
-            )
+            KeyDump::Members(members.iter().map(member).collect::<Option<_>>()?, KeyExpiry(at.unsigned_abs()))
         }
         _ => return None,
     })
@@ -300,21 +257,12 @@ struct RelayLoop<'a> {
 
 impl RelaySession<'_> {
     pub(super) async fn run(&self, begun: StartedRelay) -> Result<Infallible, RelayStopReason> {
-        let StartedRelay {
-            start,
-            mut sides,
-            unsettled_keys: names,
-            stranded,
-            after_fork,
-            abandoned,
-        } = begun;
+        let StartedRelay { start, mut sides, unsettled_keys: names, stranded, after_fork, abandoned } = begun;
         let (clock, place) = (self.keeper.clock, start.decider);
         sides.swap(0, place);
         let [decider, follower] = sides.map(|claimed| SideConnection::new(claimed, clock.now()));
         let mut relay = Relay::new(start, names, RelayLimits::default(), clock.wall().0);
-        abandoned
-            .into_iter()
-            .for_each(|saved| lock(self.account).record_outdated(saved));
+        abandoned.into_iter().for_each(|saved| lock(self.account).record_outdated(saved));
         if let Some(writes) = after_fork {
             relay.set_writes_after_fork(writes);
         }
@@ -337,26 +285,10 @@ impl RelaySession<'_> {
         if no_copies.is_some() {
             relay.forbid_copies();
         }
-        let shared = SharedRelay {
-            relay: Mutex::new(relay),
-            wakeup: Notify::new(),
-            member_scan: Notify::new(),
-        };
-        let keys = KeyScanner {
-            session: self,
-            shared: &shared,
-            decider_index: place,
-        };
-        let pump = RelayLoop {
-            session: self,
-            shared: &shared,
-            place,
-            decider,
-            follower,
-            backlog: None,
-            big: None,
-            no_copies,
-        };
+        let shared = SharedRelay { relay: Mutex::new(relay), wakeup: Notify::new(), member_scan: Notify::new() };
+        let keys = KeyScanner { session: self, shared: &shared, decider_index: place };
+        let pump =
+            RelayLoop { session: self, shared: &shared, place, decider, follower, backlog: None, big: None, no_copies };
         tokio::select! {
             biased;
             ended = pump.run() => ended,
@@ -488,15 +420,10 @@ impl RelayLoop<'_> {
             () = timer => {}
         }
         let now = self.session.keeper.clock.now();
-        for ((side, mut reply), has_received) in [&mut self.decider, &mut self.follower]
-            .into_iter()
-            .zip(replies)
-            .zip(has_received)
+        for ((side, mut reply), has_received) in
+            [&mut self.decider, &mut self.follower].into_iter().zip(replies).zip(has_received)
         {
-            while let Some(next) = reply
-                .take()
-                .or_else(|| side.claimed.primary.link.next_reply().now_or_never())
-            {
+            while let Some(next) = reply.take().or_else(|| side.claimed.primary.link.next_reply().now_or_never()) {
                 let next = next.map_err(RelayStopReason::of(side.claimed.primary.address))?;
                 if let Some((number, values)) = side.take_reply(next, now)? {
                     lock(&self.shared.relay).on_values(number, values);
@@ -518,17 +445,10 @@ impl RelayLoop<'_> {
             return Ok(());
         };
         if self.backlog.is_none() {
-            let (side, tls) = (
-                self.session.desired.borrow().sides[1 - self.place].clone(),
-                &self.session.keeper.config.tls,
-            );
-            let opening = Box::pin(KeeperStream::open(
-                &side,
-                RelaySide::Follower,
-                &self.follower.claimed.id,
-                behind,
-                tls,
-            ));
+            let (side, tls) =
+                (self.session.desired.borrow().sides[1 - self.place].clone(), &self.session.keeper.config.tls);
+            let opening =
+                Box::pin(KeeperStream::open(&side, RelaySide::Follower, &self.follower.claimed.id, behind, tls));
             self.backlog = Some(match opening.await {
                 Ok(feed) => feed,
                 Err(OpenStreamError::Gone) => {
@@ -542,13 +462,7 @@ impl RelayLoop<'_> {
 
     /// Checks the connections, applies operator requests, and updates the statistics.
     fn look_around(&mut self, now: Instant) -> Result<(), RelayStopReason> {
-        let RelaySession {
-            keeper,
-            pair,
-            desired: wanted,
-            account,
-            ..
-        } = self.session;
+        let RelaySession { keeper, pair, desired: wanted, account, .. } = self.session;
         keeper.check_heard()?;
         self.decider.check(now)?;
         self.follower.check(now)?;
@@ -558,20 +472,13 @@ impl RelayLoop<'_> {
             self.shared.member_scan.notify_one();
         }
         relay.set_handover(decider != self.place);
-        let refusal = [&self.decider, &self.follower]
-            .into_iter()
-            .find_map(|side| Some(side.refusal.as_ref()?.0.clone()));
+        let refusal =
+            [&self.decider, &self.follower].into_iter().find_map(|side| Some(side.refusal.as_ref()?.0.clone()));
         let regions = [self.place, 1 - self.place].map(|place| pair.sides[place].region.as_str());
         let mut account = lock(account);
         account.forward_big_key_request(big, &mut self.big, &mut relay);
         account.add_counters(&relay.take_counts(), &pair.server, regions, keeper.clock.wall());
-        account.record_running(
-            &relay,
-            self.place,
-            &pair.server,
-            self.no_copies.as_deref(),
-            keeper.clock.wall(),
-        );
+        account.record_running(&relay, self.place, &pair.server, self.no_copies.as_deref(), keeper.clock.wall());
         let clocks = [&self.decider.claimed, &self.follower.claimed].map(|side| {
             let shown_ms = side.time.0 + now.since(side.time.1);
             (shown_ms.abs_diff(keeper.clock.wall().0), side.primary.address)

@@ -165,8 +165,7 @@ impl ArchiveReader<'_> {
         let mut link = Link::connect_for_data(target, REPLY_TIMEOUT).await?;
         while let Some(bytes) = read_part(&mut link, self.side, self.id, self.next).await? {
             self.next += bytes.len() as u64;
-            self.commands
-                .push(&bytes, |command| self.writes.push(command.args, command.end))?;
+            self.commands.push(&bytes, |command| self.writes.push(command.args, command.end))?;
             self.save(false).await;
         }
         Ok(())

@@ -25,10 +25,7 @@ pub(super) struct CommandSplitter {
 impl CommandSplitter {
     /// Creates a splitter for the stream that starts after offset `byte`.
     pub(super) fn after(byte: u64) -> Self {
-        Self {
-            reader: CommandReader::for_any_size(byte + 1),
-            input: BytesMut::new(),
-        }
+        Self { reader: CommandReader::for_any_size(byte + 1), input: BytesMut::new() }
     }
 
     /// Appends stream bytes, and calls `each` for every complete command.
@@ -88,10 +85,7 @@ impl KeeperStream {
         tls: &Tls,
     ) -> Result<Self, OpenStreamError> {
         if side.keepers.is_empty() {
-            return Err(OpenStreamError::Fault(format!(
-                "no keeper in {} is reachable",
-                side.region
-            )));
+            return Err(OpenStreamError::Fault(format!("no keeper in {} is reachable", side.region)));
         }
         // `faults` holds each keeper's first error, or `None` if the keeper replied that it lacks this offset.
         let mut faults = BTreeMap::<Address, Option<String>>::new();
@@ -102,11 +96,7 @@ impl KeeperStream {
             }
             let opening = async {
                 let mut link = Link::connect(&target, REPLY_TIMEOUT).await?;
-                link.call(
-                    &[request(["REPLCONF", RELAY_OPTION, side.group.as_str()])],
-                    REPLY_TIMEOUT,
-                )
-                .await?;
+                link.call(&[request(["REPLCONF", RELAY_OPTION, side.group.as_str()])], REPLY_TIMEOUT).await?;
                 StreamLink::begin(link, id, behind + 1).await
             };
             let why = match tokio::time::timeout(REPLY_TIMEOUT, opening).await {
@@ -138,14 +128,9 @@ impl KeeperStream {
     /// Waits for the next bytes. Cancel safe.
     pub(super) async fn receive(&mut self) -> Result<(), RelayStopReason> {
         let keeper = self.keeper;
-        let bytes = self
-            .link
-            .next()
-            .await
-            .map_err(|error| RelayStopReason::Fault(format!("keeper {keeper}: {error}")))?;
-        let taken = self
-            .commands
-            .push(&bytes, |command| self.units.push(command.args, command.end));
+        let bytes =
+            self.link.next().await.map_err(|error| RelayStopReason::Fault(format!("keeper {keeper}: {error}")))?;
+        let taken = self.commands.push(&bytes, |command| self.units.push(command.args, command.end));
         taken.map_err(|error| RelayStopReason::Fault(format!("keeper {keeper}: {error}")))
     }
 

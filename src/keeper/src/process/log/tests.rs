@@ -9,20 +9,11 @@ fn open(folder: &Path) -> (SegmentLog, Option<StreamExtent>) {
 }
 
 fn extent(id: &str, first: u64, next: u64) -> StreamExtent {
-    StreamExtent {
-        next,
-        ..StreamExtent::begin(id, first)
-    }
+    StreamExtent { next, ..StreamExtent::begin(id, first) }
 }
 
 fn write(log: &mut SegmentLog, from: u64, text: &str) -> u64 {
-    log.write(
-        &ReplicationIds::new("a"),
-        (101, from),
-        &[Bytes::copy_from_slice(text.as_bytes())],
-        NOW,
-    )
-    .unwrap()
+    log.write(&ReplicationIds::new("a"), (101, from), &[Bytes::copy_from_slice(text.as_bytes())], NOW).unwrap()
 }
 
 fn read(log: &mut SegmentLog, offset: u64) -> String {
@@ -59,13 +50,7 @@ fn bytes_that_the_next_primary_lacks_are_replaced() {
     write(&mut log, 105, "x");
     assert_eq!(read(&mut log, 101), "0123x");
     // Another history begins.
-    log.write(
-        &ReplicationIds::new("b"),
-        (501, 501),
-        &[Bytes::from_static(b"new")],
-        NOW,
-    )
-    .unwrap();
+    log.write(&ReplicationIds::new("b"), (501, 501), &[Bytes::from_static(b"new")], NOW).unwrap();
     assert_eq!(open(folder.path()).1, Some(extent("b", 501, 504)));
 }
 
@@ -114,9 +99,7 @@ fn a_log_has_no_other_bytes_than_its_history() {
     for seed in 1..=200_u64 {
         let mut chance = seed;
         let mut draw = |below: u64| {
-            chance = chance
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(seed * 2 + 1);
+            chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(seed * 2 + 1);
             (chance >> 33) % below
         };
         let folder = tempfile::tempdir().unwrap();
@@ -140,9 +123,8 @@ fn a_log_has_no_other_bytes_than_its_history() {
                 _ => {}
             }
             let from = history.len() as u64 + 1;
-            let parts: Vec<Bytes> = (0..=draw(3))
-                .map(|_| vec![draw(256) as u8; 1 + draw(90_000) as usize].into())
-                .collect();
+            let parts: Vec<Bytes> =
+                (0..=draw(3)).map(|_| vec![draw(256) as u8; 1 + draw(90_000) as usize].into()).collect();
             history.extend(parts.concat());
             let end = log.write(&ids, (1, from), &parts, now).unwrap();
             assert_eq!(end, history.len() as u64 + 1, "seed {seed}");

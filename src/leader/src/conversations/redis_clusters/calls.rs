@@ -100,15 +100,7 @@ pub(super) fn refusal(reply: &Reply) -> Option<&str> {
 
 /// Classifies an error reply as transient, permanent or out of memory.
 pub(super) fn refused(address: Address, command: &str, why: &str) -> SlotJobError {
-    const PASSING: [&str; 7] = [
-        "CLUSTERDOWN",
-        "LOADING",
-        "READONLY",
-        "TRYAGAIN",
-        "NOREPLICAS",
-        "BUSY",
-        "MOVED",
-    ];
+    const PASSING: [&str; 7] = ["CLUSTERDOWN", "LOADING", "READONLY", "TRYAGAIN", "NOREPLICAS", "BUSY", "MOVED"];
     // MIGRATE wraps the target's error in its own, so classify the inner one.
     let own = why.split_once("replied with error: ").map_or(why, |(_, own)| own);
     let text = format!("{address} refused {command}: {}", with_rename_hint(why));
@@ -134,12 +126,7 @@ impl SlotClient<'_> {
         let asked = async {
             let mut connection = match kept {
                 Some(connection) => connection,
-                None => {
-                    self.context
-                        .links()
-                        .open_for_questions(self.login(address), QUERY_TIMEOUT)
-                        .await?
-                }
+                None => self.context.links().open_for_questions(self.login(address), QUERY_TIMEOUT).await?,
             };
             let mut replies = Vec::with_capacity(requests.len());
             for some in requests.chunks(QUESTIONS_AT_ONCE) {
@@ -148,9 +135,7 @@ impl SlotClient<'_> {
             lock(&self.kept.questions).insert(address, connection);
             Ok::<_, OrderError>(replies)
         };
-        asked
-            .await
-            .map_err(|error| SlotJobError::Later(format!("{address} does not answer: {error}")))
+        asked.await.map_err(|error| SlotJobError::Later(format!("{address} does not answer: {error}")))
     }
 
     /// Like [`Self::ask`], in a database.

@@ -19,10 +19,7 @@ pub(super) struct KeyCounts(pub(super) BTreeMap<SlotPart, u64>);
 
 impl KeyCounts {
     pub(super) fn of_slot(&self, slot: u16) -> u64 {
-        self.0
-            .range((slot, 0)..=(slot, Database::MAX))
-            .map(|(_, keys)| keys)
-            .sum()
+        self.0.range((slot, 0)..=(slot, Database::MAX)).map(|(_, keys)| keys).sum()
     }
 
     pub(super) fn total(&self) -> u64 {
@@ -53,9 +50,7 @@ pub(super) async fn count_keys_and_ask(
     let request = |slot| command_with_args(&format!("CLUSTER COUNTKEYSINSLOT {slot}"), []);
     let mut databases = BTreeSet::from([0]);
     loop {
-        let parts = databases
-            .iter()
-            .map(|database| in_database(*database, slots.iter().map(request).collect()));
+        let parts = databases.iter().map(|database| in_database(*database, slots.iter().map(request).collect()));
         let parts = Vec::from_iter(parts);
         // List the databases after counting, so that a database that got its first key meanwhile is not missed.
         let requests = [&parts.concat(), &[command_with_args("INFO keyspace", [])][..], after].concat();

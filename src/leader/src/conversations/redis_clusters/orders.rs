@@ -51,16 +51,11 @@ impl StepOrders<'_> {
             return Some(format!("cfgserver {}", self.context.state().header().standing));
         }
         let (order, primary) = orders.iter().find_map(|order| match order.kind {
-            OrderKind::Promote {
-                kind: PromotionKind::Planned,
-                primary,
-            } => Some((order, primary)),
+            OrderKind::Promote { kind: PromotionKind::Planned, primary } => Some((order, primary)),
             _ => None,
         })?;
         let settings = read_settings(self.context, vec![self.login(order.address), self.login(primary)]).await;
-        let why = settings
-            .get(&order.address)?
-            .lacks_users(settings.get(&primary)?, &[])?;
+        let why = settings.get(&order.address)?.lacks_users(settings.get(&primary)?, &[])?;
         Some(format!("{} {why}", order.address))
     }
 
@@ -89,10 +84,7 @@ impl StepOrders<'_> {
         let admitted: Vec<Request> = admission.requests.iter().cloned().map(of_words).collect();
         let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
         // Send ACL SAVE on a new connection: a password change can end the login of the current one.
-        for requests in [admitted, Vec::from_iter(saved)]
-            .iter()
-            .filter(|requests| !requests.is_empty())
-        {
+        for requests in [admitted, Vec::from_iter(saved)].iter().filter(|requests| !requests.is_empty()) {
             self.send(order, requests).await.map_err(|error| error.to_string())?;
         }
         if !admission.requests.is_empty() {
@@ -140,21 +132,11 @@ impl StepOrders<'_> {
                 && order.kind.precondition_holds(info)
                 && state.allows_orders(self.cluster, context.times().wall)
         };
-        let fence = Fence {
-            context,
-            process: &order.process,
-            is_desired: &is_wanted,
-            timeout: Fence::ORDER_TIMEOUT,
-        };
+        let fence = Fence { context, process: &order.process, is_desired: &is_wanted, timeout: Fence::ORDER_TIMEOUT };
         let mut connection = open_beside(context, (self.login(order.address), self.term), QUERY_TIMEOUT).await?;
         if order.kind.needs_lone_node() {
-            let replies = connection
-                .send(&[request(["CLUSTER", "INFO"])], &|_| true, QUERY_TIMEOUT)
-                .await?;
-            let mut fields = replies
-                .iter()
-                .filter_map(Reply::as_text)
-                .flat_map(|text| info_fields(text.as_bytes()));
+            let replies = connection.send(&[request(["CLUSTER", "INFO"])], &|_| true, QUERY_TIMEOUT).await?;
+            let mut fields = replies.iter().filter_map(Reply::as_text).flat_map(|text| info_fields(text.as_bytes()));
             if !fields.any(|field| field == ("cluster_known_nodes", "1")) {
                 return Err(OrderError::Refused("it now knows other nodes".to_owned()));
             }

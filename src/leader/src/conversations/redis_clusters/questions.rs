@@ -76,10 +76,7 @@ impl ClusterPoller {
             if sightings.answers_at(address).is_none() {
                 return (address, Some(connection), false);
             }
-            let Ok(replies) = connection
-                .ask(&[request(["CLUSTER", "INFO"])], NODE_QUERY_TIMEOUT)
-                .await
-            else {
+            let Ok(replies) = connection.ask(&[request(["CLUSTER", "INFO"])], NODE_QUERY_TIMEOUT).await else {
                 return (address, None, true);
             };
             let info = replies.first().and_then(Reply::as_text).and_then(parse_cluster_info);
@@ -89,8 +86,7 @@ impl ClusterPoller {
         let asked: Vec<NodeQueryResult<bool>> = all(asked).await;
         let mut has_news = false;
         for (address, connection, is_new) in asked {
-            self.connections
-                .extend(connection.map(|connection| (address, connection)));
+            self.connections.extend(connection.map(|connection| (address, connection)));
             has_news |= is_new;
         }
         has_news
@@ -115,12 +111,7 @@ impl ClusterPoller {
         picture.has_unread_users = self.has_unread_users;
         // Resolve the seeds while a node is unreachable, so that the next poll finds it if its address has changed.
         self.seeds = match picture.nodes.values().any(|node| node.unreachable_ms().is_some()) {
-            true => resolve_seeds(context, &cluster.config.seeds)
-                .await
-                .into_values()
-                .flatten()
-                .flatten()
-                .collect(),
+            true => resolve_seeds(context, &cluster.config.seeds).await.into_values().flatten().flatten().collect(),
             false => BTreeSet::new(),
         };
         picture
@@ -135,8 +126,7 @@ impl ClusterPoller {
     ) -> BTreeMap<Address, String> {
         let replacing = cluster.work.replacing.as_ref();
         let joins = |address: &Address| replacing.is_some_and(|replacing| replacing.spare_address == *address);
-        self.admitted
-            .retain(|address, at| picture.at.since(*at) < ADMITTED_MS && !joins(address));
+        self.admitted.retain(|address, at| picture.at.since(*at) < ADMITTED_MS && !joins(address));
         let primaries = picture.primaries().filter(|(.., node)| node.is_up());
         let is_other = |shard| replacing.is_none_or(|replacing| replacing.shard != shard);
         let Some((.., primary)) = primaries.min_by_key(|(shard, ..)| is_other(*shard)) else {
@@ -174,9 +164,7 @@ impl ClusterPoller {
         }
         let recorded = cluster.nodes.values().map(|node| node.address);
         addresses.extend(
-            recorded
-                .chain(cluster.extra_watched_addresses())
-                .chain(told.into_iter().take(RedisCluster::NODES_MAX)),
+            recorded.chain(cluster.extra_watched_addresses()).chain(told.into_iter().take(RedisCluster::NODES_MAX)),
         );
         addresses
     }
@@ -184,10 +172,8 @@ impl ClusterPoller {
     /// Queries these addresses in full and stores the results.
     pub(super) async fn ask(&mut self, context: &dyn LeaderContext, addresses: &BTreeSet<Address>) {
         let asked = addresses.iter().map(|address| {
-            let (login, connection) = (
-                InstanceConnectInfo::new(*address, &self.config),
-                self.connections.remove(address),
-            );
+            let (login, connection) =
+                (InstanceConnectInfo::new(*address, &self.config), self.connections.remove(address));
             let last = self.sightings.answers_at(*address);
             ask_node(
                 context,
@@ -201,8 +187,7 @@ impl ClusterPoller {
         let names = reports.flat_map(|(report, _)| report.view.lines().filter_map(|(_, line)| line.name.clone()));
         self.resolve_names(context, names.collect()).await;
         for (address, connection, replies) in asked {
-            self.connections
-                .extend(connection.map(|connection| (address, connection)));
+            self.connections.extend(connection.map(|connection| (address, connection)));
             let answers = replies.map(|(report, info)| self.complete(address, report, &info));
             self.sightings.put(address, answers);
         }
@@ -211,8 +196,7 @@ impl ClusterPoller {
     /// Looks up announced host names. A name that fails keeps its last address.
     async fn resolve_names(&mut self, context: &dyn LeaderContext, mut names: BTreeSet<HostPort>) {
         let now = context.now();
-        self.names
-            .retain(|name, (_, at)| names.contains(name) || now.since(*at) < ADMITTED_MS);
+        self.names.retain(|name, (_, at)| names.contains(name) || now.since(*at) < ADMITTED_MS);
         names.retain(|name| self.names.get(name).is_none_or(|(_, at)| now.since(*at) >= RESOLVED_MS));
         let texts = Vec::from_iter(names.iter().map(HostPort::to_string));
         let mut resolved = resolve_seeds(context, &texts).await;
@@ -220,14 +204,9 @@ impl ClusterPoller {
             let found = resolved.remove(&text).and_then(Result::ok).unwrap_or_default();
             let last = self.names.get(&name).and_then(|(address, _)| *address);
             // Prefer an address that has replied, then an untried one, and last one that has failed.
-            let rank = |address: &Address| {
-                self.sightings
-                    .at(*address)
-                    .map_or(1, |result| 2 * u8::from(result.is_err()))
-            };
-            let address = found
-                .into_iter()
-                .min_by_key(|address| (rank(address), !address.ip.is_ipv4()));
+            let rank =
+                |address: &Address| self.sightings.at(*address).map_or(1, |result| 2 * u8::from(result.is_err()));
+            let address = found.into_iter().min_by_key(|address| (rank(address), !address.ip.is_ipv4()));
             self.names.insert(name, (address.or(last), now));
         }
     }
@@ -271,12 +250,7 @@ async fn ask_node(
         let asked = async {
             let mut connection = match kept.take() {
                 Some(connection) => connection,
-                None => {
-                    context
-                        .links()
-                        .open_for_questions(login.clone(), NODE_QUERY_TIMEOUT)
-                        .await?
-                }
+                None => context.links().open_for_questions(login.clone(), NODE_QUERY_TIMEOUT).await?,
             };
             let replies = connection.ask(&requests, NODE_QUERY_TIMEOUT).await?;
             Ok::<_, OrderError>((connection, replies))
@@ -319,31 +293,27 @@ fn no_answer(error: &OrderError) -> NodePollError {
 fn read(replies: &[Reply], at: Instant) -> NodeReplies {
     let unreadable = |why: String| NodePollError::Unreadable(why.into());
     let text = |place: usize, command: &str, right: &str| match replies.get(place) {
-        Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
-            "refuses {command}: grant {right} to cfgserver's user there"
-        ))),
-        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => Err(unreadable(
-            "requires authentication: set auth-pass in its section of the fleet file".to_owned(),
-        )),
+        Some(Reply::Error(why)) if why.starts_with("NOPERM") => {
+            Err(unreadable(format!("refuses {command}: grant {right} to cfgserver's user there")))
+        }
+        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => {
+            Err(unreadable("requires authentication: set auth-pass in its section of the fleet file".to_owned()))
+        }
         Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", with_rename_hint(why)))),
-        reply => reply
-            .and_then(Reply::as_text)
-            .ok_or_else(|| unreadable(format!("returned a non-text reply to {command}"))),
+        reply => {
+            reply.and_then(Reply::as_text).ok_or_else(|| unreadable(format!("returned a non-text reply to {command}")))
+        }
     };
     let info_text = text(0, "INFO", "+info")?;
     let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
     if !facts.cluster_enabled {
-        return Err(NodePollError::Missing(
-            "is not a Redis Cluster node: cluster-enabled is not set to yes".into(),
-        ));
+        return Err(NodePollError::Missing("is not a Redis Cluster node: cluster-enabled is not set to yes".into()));
     }
     let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
     let info = info.ok_or_else(|| unreadable("returned an invalid reply to CLUSTER INFO".to_owned()))?;
     let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
-    let (settings, migrations) = (
-        replies.get(4..).unwrap_or_default(),
-        replies.get(4 + CLUSTER_SETTING_PATTERNS.len()),
-    );
+    let (settings, migrations) =
+        (replies.get(4..).unwrap_or_default(), replies.get(4 + CLUSTER_SETTING_PATTERNS.len()));
     let migrations = migrations.map(parse_migrations).unwrap_or_default();
     let report = ClusterNodeReport {
         at,
@@ -375,10 +345,7 @@ pub(super) async fn resolve_seeds(
                     context.resolve(&host, RESOLVE_TIMEOUT).await?
                 }
             };
-            Ok(ips
-                .into_iter()
-                .filter_map(|ip| Address::new(ip, place.port).ok())
-                .collect())
+            Ok(ips.into_iter().filter_map(|ip| Address::new(ip, place.port).ok()).collect())
         };
         (seed.clone(), resolve.await)
     });

@@ -60,10 +60,7 @@ pub(crate) async fn request(
         if request.check || !plan.changes {
             return WriteReply::document(&plan);
         }
-        let change = RedisClusterChange::Work {
-            on: cluster.version,
-            work: Box::new(work),
-        };
+        let change = RedisClusterChange::Work { on: cluster.version, work: Box::new(work) };
         let name = name.clone();
         if let Some(AppliedChange { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
             let (action, reason) = (request.action.name(), &request.reason);
@@ -86,17 +83,11 @@ async fn ask_about_slots(
     let found = match action {
         ClusterAction::Close { .. } => describe_open(calls, picture).await,
         ClusterAction::Reshard(by) | ClusterAction::ReshardWith(by, _) => {
-            measure(calls, picture, *by).await.map(|sizes| SlotFindings {
-                sizes,
-                ..SlotFindings::default()
-            })
+            measure(calls, picture, *by).await.map(|sizes| SlotFindings { sizes, ..SlotFindings::default() })
         }
         _ => Ok(SlotFindings::default()),
     };
-    found.unwrap_or_else(|stop| SlotFindings {
-        error: Some(stop.to_string()),
-        ..SlotFindings::default()
-    })
+    found.unwrap_or_else(|stop| SlotFindings { error: Some(stop.to_string()), ..SlotFindings::default() })
 }
 
 async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> RedisClusterSnapshot {
@@ -121,18 +112,8 @@ pub(crate) async fn fresh_snapshots<'a>(
 /// Rejects a command that would monitor a Redis Cluster node as a group. An instance that does not
 /// answer in time is accepted.
 pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Result<(), WriteError> {
-    let (Command::Monitor {
-        name,
-        primary,
-        settings,
-        ..
-    }
-    | Command::Configure {
-        name,
-        primary,
-        settings,
-        ..
-    }) = command
+    let (Command::Monitor { name, primary, settings, .. } | Command::Configure { name, primary, settings, .. }) =
+        command
     else {
         return Ok(());
     };

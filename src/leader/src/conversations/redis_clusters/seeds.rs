@@ -28,10 +28,7 @@ pub(crate) async fn query_seeds(
 ) -> BTreeMap<RedisClusterName, SeedDiscovery> {
     let asked = seeds_to_query(state, request).into_iter();
     let asked = asked.map(|(name, wanted, config)| async move {
-        (
-            name.clone(),
-            ask_seeds_of(context, (state, request), name, wanted, config).await,
-        )
+        (name.clone(), ask_seeds_of(context, (state, request), name, wanted, config).await)
     });
     all(asked).await
 }
@@ -54,12 +51,8 @@ async fn ask_seeds_of(
     let mut questions = ClusterPoller::new(config, ClusterSightings::default());
     questions.ask(context, &addresses).await;
     let answers = |addresses: Vec<Address>| {
-        let mut results = addresses
-            .iter()
-            .filter_map(|address| Some((*address, questions.sightings.at(*address)?)));
-        let answering = results
-            .clone()
-            .find_map(|(address, result)| Some((address, result.clone().ok()?)));
+        let mut results = addresses.iter().filter_map(|address| Some((*address, questions.sightings.at(*address)?)));
+        let answering = results.clone().find_map(|(address, result)| Some((address, result.clone().ok()?)));
         let fault = results.find_map(|(_, result)| Some(result.as_ref().err()?.why().to_string()));
         answering.ok_or_else(|| fault.unwrap_or_else(|| "has no address".to_owned()))
     };
@@ -77,9 +70,7 @@ async fn ask_seeds_of(
     });
     let may_replace = recorded.is_none() || request.overwrite && !is_alive;
     let may_found = first.is_none() && wanted.shape.shards.is_some() && may_replace;
-    let founder = may_found
-        .then(|| founder(&seeds, &wanted, &questions.sightings))
-        .flatten();
+    let founder = may_found.then(|| founder(&seeds, &wanted, &questions.sightings)).flatten();
     let mut cluster = RedisCluster {
         name: name.clone(),
         version: 0,
@@ -95,19 +86,12 @@ async fn ask_seeds_of(
     }
     let view = first.as_ref().map(|(_, answers)| answers.clone());
     if let Some((address, answers)) = first.or(founder) {
-        let node = KnownNode {
-            address,
-            shard: None,
-            is_primary: false,
-            run_id: None,
-        };
+        let node = KnownNode { address, shard: None, is_primary: false, run_id: None };
         cluster.nodes.insert(answers.view.id.clone(), node);
     }
     let is_same = |known: &&Arc<RedisCluster>| {
         let is_outdated = (request.overwrite || known.is_unconfirmed())
-            && view
-                .as_ref()
-                .is_some_and(|its| !known.is_known_by(|id| its.view.line(id).is_some()));
+            && view.as_ref().is_some_and(|its| !known.is_known_by(|id| its.view.line(id).is_some()));
         !is_outdated && cluster.nodes.keys().all(|id| known.nodes.contains_key(id))
     };
     let recorded = recorded.filter(is_same);
@@ -136,21 +120,13 @@ async fn ask_seeds_of(
             false => Ok(SlotSizes::new()),
         };
         let planned = sizes.map(|sizes| plan_slots(&input, &work, &sizes));
-        let planned = planned.unwrap_or_else(|stop| PlannedSlots {
-            refused: vec![stop.to_string()],
-            ..PlannedSlots::default()
-        });
+        let planned =
+            planned.unwrap_or_else(|stop| PlannedSlots { refused: vec![stop.to_string()], ..PlannedSlots::default() });
         Some((SlotGoal::Shape, planned))
     } else {
         None
     };
-    SeedDiscovery {
-        seeds,
-        cluster,
-        picture,
-        reshaping,
-        options,
-    }
+    SeedDiscovery { seeds, cluster, picture, reshaping, options }
 }
 
 /// Returns which of the two numbers stay as they are: those that the file has not changed, and that differ in the Redis Cluster.
@@ -173,9 +149,7 @@ fn founder(
 ) -> Option<(Address, Arc<ClusterNodeReport>)> {
     let is_empty =
         |its: &ClusterNodeReport| its.instance_info.keys == 0 && its.view.others.is_empty() && !its.view.knows_slots();
-    let seeds = seeds
-        .values()
-        .map(|seed| seed.clone().ok().filter(|(_, its)| is_empty(its)));
+    let seeds = seeds.values().map(|seed| seed.clone().ok().filter(|(_, its)| is_empty(its)));
     let seeds: Vec<_> = seeds.collect::<Option<_>>()?;
     let empty = Vec::from_iter(sightings.answering().filter(|(_, its)| is_empty(its)));
     let is_named = |address: &Address| match seeds.is_empty() {

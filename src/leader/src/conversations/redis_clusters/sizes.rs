@@ -81,9 +81,7 @@ pub(super) async fn measure(
     }
     let since = |slot: &u16, size: &SlotSize| Some(later.get(slot)?.cpu_us?.saturating_sub(size.cpu_us?));
     if sizes.iter().filter_map(|(slot, size)| since(slot, size)).sum::<u64>() >= LOAD_US_MIN {
-        sizes
-            .iter_mut()
-            .for_each(|(slot, size)| size.cpu_us = since(slot, size));
+        sizes.iter_mut().for_each(|(slot, size)| size.cpu_us = since(slot, size));
     }
     Ok(sizes)
 }
@@ -107,16 +105,10 @@ fn scale(sizes: &mut SlotSizes, memory: &str) {
     let Some(dataset) = field("used_memory_dataset") else {
         return;
     };
-    let (estimate, keys) = sizes
-        .values()
-        .fold((0, 0), |(bytes, keys), size| (bytes + size.bytes, keys + size.keys));
+    let (estimate, keys) = sizes.values().fold((0, 0), |(bytes, keys), size| (bytes + size.bytes, keys + size.keys));
     // `used_memory_dataset` is no lower bound while deleted keys are still being freed in the background.
     let is_freeing = field("lazyfree_pending_objects").is_some_and(|objects| objects > 0);
-    let least = if is_freeing {
-        0
-    } else {
-        dataset.saturating_sub(DATASET_NOISE_BYTES)
-    };
+    let least = if is_freeing { 0 } else { dataset.saturating_sub(DATASET_NOISE_BYTES) };
     let most = dataset + keys * KEY_OVERHEAD_BYTES + DATASET_NOISE_BYTES;
     let total = u128::from(estimate.clamp(least, most));
     for size in sizes.values_mut() {
@@ -170,9 +162,7 @@ async fn measure_whole(
     sized: &mut SizedKeys,
     budget: &mut u64,
 ) -> Result<(), SlotJobError> {
-    let keys = sized
-        .iter_mut()
-        .flat_map(|((_, database), keys)| keys.iter_mut().map(|key| (*database, key)));
+    let keys = sized.iter_mut().flat_map(|((_, database), keys)| keys.iter_mut().map(|key| (*database, key)));
     let mut keys = Vec::from_iter(keys.filter(|(_, (_, bytes))| EXACT_KEY_BYTES.contains(bytes)));
     keys.sort_by_key(|(database, _)| *database);
     let mut rest = keys.as_mut_slice();
@@ -235,20 +225,11 @@ pub(super) async fn notable(
         let requests = ["memory-bytes", "key-count", "cpu-usec"].map(request);
         let replies = calls.ask(address, &requests).await.ok()?;
         let first = |place: usize| parse_slot_stats(replies.get(place)?).pop();
-        (
-            first(0).filter(|(_, size)| size.bytes > 0).or_else(|| first(1)),
-            first(2),
-        )
+        (first(0).filter(|(_, size)| size.bytes > 0).or_else(|| first(1)), first(2))
     } else {
         let counts = count_keys(calls, address, slots).await.ok()?;
-        let size = |keys| SlotSize {
-            keys,
-            ..SlotSize::default()
-        };
-        let largest = slots
-            .iter()
-            .map(|slot| (slot, counts.of_slot(slot)))
-            .max_by_key(|(_, keys)| *keys);
+        let size = |keys| SlotSize { keys, ..SlotSize::default() };
+        let largest = slots.iter().map(|slot| (slot, counts.of_slot(slot))).max_by_key(|(_, keys)| *keys);
         (largest.map(|(slot, keys)| (slot, size(keys))), None)
     };
     let largest = largest.filter(|(_, size)| size.keys > 0);
@@ -269,11 +250,7 @@ mod tests {
     #[test]
     fn estimates_are_scaled_only_where_the_server_contradicts_them() {
         let scaled = |mib: [u64; 2], memory: &str| {
-            let size = |mib: u64| SlotSize {
-                keys: 1,
-                bytes: mib << 20,
-                ..SlotSize::default()
-            };
+            let size = |mib: u64| SlotSize { keys: 1, bytes: mib << 20, ..SlotSize::default() };
             let mut sizes = SlotSizes::from_iter((0..).zip(mib.map(size)));
             scale(&mut sizes, memory);
             Vec::from_iter(sizes.values().map(|size| size.bytes >> 20))
@@ -282,10 +259,7 @@ mod tests {
         assert_eq!(scaled([1, 3], &memory), [100, 300]);
         assert_eq!(scaled([1_000, 3_000], &memory), [102, 306]);
         assert_eq!(scaled([101, 302], &memory), [101, 302]);
-        assert_eq!(
-            scaled([1, 3], &format!("{memory}lazyfree_pending_objects:7\r\n")),
-            [1, 3]
-        );
+        assert_eq!(scaled([1, 3], &format!("{memory}lazyfree_pending_objects:7\r\n")), [1, 3]);
         assert_eq!(scaled([1, 3], ""), [1, 3]);
     }
 }

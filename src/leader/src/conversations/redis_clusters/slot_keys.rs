@@ -73,11 +73,7 @@ impl SlotRun<'_> {
         let mut libraries = Vec::new();
         for (address, answers) in [from, to].map(|place| self.primaries.nodes[place]) {
             let requests = Vec::from_iter(
-                answers
-                    .instance_info
-                    .release
-                    .has_functions()
-                    .then(|| command_with_args("FUNCTION LIST WITHCODE", [])),
+                answers.instance_info.release.has_functions().then(|| command_with_args("FUNCTION LIST WITHCODE", [])),
             );
             let replies = self.calls.ask(address, &requests).await?;
             if let Some(why) = replies.iter().find_map(refusal) {
@@ -96,9 +92,7 @@ impl SlotRun<'_> {
                 }
                 None => self.asked_at = self.calls.context.now(),
             }
-            let replies = self
-                .order(to, &[command_with_args("FUNCTION LOAD", [code])], Fence::ORDER_TIMEOUT)
-                .await?;
+            let replies = self.order(to, &[command_with_args("FUNCTION LOAD", [code])], Fence::ORDER_TIMEOUT).await?;
             if let Some(why) = replies.iter().find_map(refusal) {
                 return Err(refused(taker, "FUNCTION LOAD", why));
             }
@@ -109,15 +103,12 @@ impl SlotRun<'_> {
     fn rate(&self) -> Option<MigrationRate> {
         let work = self.cluster.work.slots.as_ref()?;
         // Lift the limit once the work is ending: clients miss keys during a rollback, and wait for a cancellation.
-        work.migration(self.cluster.config.migration)
-            .rate
-            .filter(|_| work.ends.is_none())
+        work.migration(self.cluster.config.migration).rate.filter(|_| work.ends.is_none())
     }
 
     /// Returns how many bytes the rate limit allows in this time.
     fn bytes_in(&self, ms: u64) -> u64 {
-        self.rate()
-            .map_or(u64::MAX, |rate| rate.bytes_per_second().saturating_mul(ms) / 1_000)
+        self.rate().map_or(u64::MAX, |rate| rate.bytes_per_second().saturating_mul(ms) / 1_000)
     }
 
     /// Lists and measures the keys of the first slots, and returns those slots.
@@ -133,9 +124,7 @@ impl SlotRun<'_> {
         });
         let last = self.listed.keys().next_back().map(|(slot, _)| *slot);
         let end = counts.keys().map(|(slot, _)| *slot).find(|slot| Some(*slot) > last);
-        Ok(Slots::of(
-            slots.iter().take_while(|slot| end.is_none_or(|end| *slot < end)),
-        ))
+        Ok(Slots::of(slots.iter().take_while(|slot| end.is_none_or(|end| *slot < end))))
     }
 
     fn big_key(&self, part: SlotPart, keys: &[(Bytes, u64)]) -> Option<String> {
@@ -164,11 +153,7 @@ impl SlotRun<'_> {
             return Ok(());
         }
         let info = self.calls.info(address).await?;
-        let evicts = eviction_blocker(
-            address,
-            batch.evicted_keys.unwrap_or(known.instance_info.evicted_keys),
-            &info,
-        );
+        let evicts = eviction_blocker(address, batch.evicted_keys.unwrap_or(known.instance_info.evicted_keys), &info);
         if let Some(why) = evicts.or_else(|| memory_blocker(address, &info, bytes.max(BYTES_AT_ONCE / 4))) {
             return Err(SlotJobError::TurnBack(why));
         }
@@ -183,9 +168,7 @@ impl SlotRun<'_> {
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let (now, (ahead, at)) = (self.calls.context.now(), *self.calls.kept.sent_ahead());
         // Catch up on time spent in other steps, but by at most one portion, to avoid a burst.
-        let ahead = ahead
-            .saturating_sub(signed(self.bytes_in(now.since(at))))
-            .max(-signed(self.bytes_in(PORTION_MS)));
+        let ahead = ahead.saturating_sub(signed(self.bytes_in(now.since(at)))).max(-signed(self.bytes_in(PORTION_MS)));
         let wait_ms = rate.ms_for(u64::try_from(ahead).unwrap_or(0));
         let is_due = wait_ms <= JOB_MS;
         *self.calls.kept.sent_ahead() = (ahead.saturating_add(if is_due { signed(bytes) } else { 0 }), now);
@@ -212,19 +195,14 @@ impl SlotRun<'_> {
     /// Dry run: migrates a copy of one key before the target imports the slot. The reply is a
     /// redirection only if connectivity, credentials and all permissions are correct.
     async fn try_out(&mut self, from: usize, to: usize) -> Result<(), SlotJobError> {
-        let keys = self
-            .listed
-            .iter()
-            .flat_map(|((_, database), keys)| keys.iter().map(move |key| (*database, key)));
+        let keys = self.listed.iter().flat_map(|((_, database), keys)| keys.iter().map(move |key| (*database, key)));
         let smallest = keys.min_by_key(|(_, (_, bytes))| *bytes);
         let none = (0, Bytes::from_static(b"cfgserver:no-such-key"));
         let (database, key) = smallest.map_or(none, |(database, (key, _))| (database, key.clone()));
         self.asked_at = self.calls.context.now();
         let reply = self.migrate(KeyRoute { from, to, database }, "COPY", &[key]).await?;
         let is_fault = |why: &String| !why.contains("MOVED ") && !why.starts_with("ASK ");
-        reply
-            .filter(is_fault)
-            .map_or(Ok(()), |why| Err(self.fault(from, to, &why)))
+        reply.filter(is_fault).map_or(Ok(()), |why| Err(self.fault(from, to, &why)))
     }
 
     /// Sends one `MIGRATE` and returns its error reply, if any. Never pipelined: each one blocks on
@@ -238,9 +216,7 @@ impl SlotRun<'_> {
         let timeout_ms = (self.picture.node_timeout_ms / 2).clamp(500, 10_000);
         let [(_, source), (address, target)] = [from, to].map(|place| self.primaries.nodes[place]);
         let login = self.calls.login(address);
-        let port = source
-            .migration_port(target, self.calls.config.tls)
-            .unwrap_or(address.port);
+        let port = source.migration_port(target, self.calls.config.tls).unwrap_or(address.port);
         let mut request: Request =
             command_with_args(&format!("MIGRATE {} {port}  {database} {timeout_ms}", address.ip), []);
         let secrets = match (login.user.as_str(), login.password.as_str()) {
@@ -248,10 +224,7 @@ impl SlotRun<'_> {
             ("", password) => vec!["AUTH", password],
             (user, password) => vec!["AUTH2", user, password],
         };
-        let rest = Some(option)
-            .filter(|option| !option.is_empty())
-            .into_iter()
-            .chain(secrets);
+        let rest = Some(option).filter(|option| !option.is_empty()).into_iter().chain(secrets);
         request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
         request.extend(command_with_args("KEYS", keys));
         // Wait less than the node timeout: if the source has died, its replicas must be paused before they elect a new
@@ -336,10 +309,7 @@ impl SlotRun<'_> {
     fn note_doubles(&mut self, part: SlotPart, listed: usize) {
         let doubles = std::mem::take(&mut self.doubles);
         if doubles.len() >= listed.clamp(1, DOUBLES_MAX) {
-            let why = format!(
-                "{} exists on two nodes with different values",
-                named_key(&doubles[0], part)
-            );
+            let why = format!("{} exists on two nodes with different values", named_key(&doubles[0], part));
             self.stuck.insert(part.0, why);
         }
     }
@@ -363,8 +333,7 @@ impl SlotRun<'_> {
                 self.migrate(route, "REPLACE", std::slice::from_ref(key)).await?
             } else if batch.keep == Some(taker) {
                 let requests = [command_with_args("ASKING", []), command_with_args("UNLINK", [key])];
-                self.order_in((from, database), requests.into(), Fence::ORDER_TIMEOUT)
-                    .await?
+                self.order_in((from, database), requests.into(), Fence::ORDER_TIMEOUT).await?
             } else {
                 self.doubles.push(key.clone());
                 None

@@ -125,9 +125,7 @@ impl<'a> SlotRun<'a> {
         if let Some(slots) = &mut work.slots {
             change(slots);
         }
-        self.cluster = commit_work(self.calls.context, &self.cluster, work)
-            .await
-            .map_err(SlotJobError::Later)?;
+        self.cluster = commit_work(self.calls.context, &self.cluster, work).await.map_err(SlotJobError::Later)?;
         Ok(())
     }
 
@@ -153,12 +151,7 @@ impl<'a> SlotRun<'a> {
             context.now().since(self.asked_at) <= ANSWERS_MS_MAX
                 && state.allows_orders(&self.cluster, context.times().wall)
         };
-        let fence = Fence {
-            context,
-            process: &answers.instance_info.run_id,
-            is_desired: &is_wanted,
-            timeout: limit,
-        };
+        let fence = Fence { context, process: &answers.instance_info.run_id, is_desired: &is_wanted, timeout: limit };
         let sent = self.calls.order((address, self.term), fence, requests).await;
         sent.map_err(|error| SlotJobError::Later(format!("{address} did not accept a command: {error}")))
     }
@@ -182,10 +175,7 @@ impl<'a> SlotRun<'a> {
         let plan = planned.lines.join("; ");
         info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slot migration planned");
         let work = Box::new(adopt_slot_plan(&input, planned));
-        commit_work(context, &self.cluster, work)
-            .await
-            .map(drop)
-            .map_err(SlotJobError::Later)
+        commit_work(context, &self.cluster, work).await.map(drop).map_err(SlotJobError::Later)
     }
 
     /// Returns the indexes of a batch's source and target primaries.
@@ -196,18 +186,9 @@ impl<'a> SlotRun<'a> {
     }
 
     fn wish(&self, batch: &SlotBatch) -> SlotIntent {
-        let goes_on = self
-            .cluster
-            .work
-            .slots
-            .as_ref()
-            .is_some_and(|slots| slots.ends.is_none());
+        let goes_on = self.cluster.work.slots.as_ref().is_some_and(|slots| slots.ends.is_none());
         let (from, to) = self.ends_of(batch);
-        SlotIntent {
-            to,
-            opens_at: from.filter(|_| goes_on),
-            rolls_back: batch.turns_back,
-        }
+        SlotIntent { to, opens_at: from.filter(|_| goes_on), rolls_back: batch.turns_back }
     }
 
     /// Advances the current batch step by step, until its first slots are closed or the job's time
@@ -239,10 +220,7 @@ impl<'a> SlotRun<'a> {
     fn has_doubts(&self, batch: &SlotBatch, views: &SlotViews, wish: SlotIntent) -> bool {
         let is_source = |at: usize| Some(&self.primaries.nodes[at].1.instance_info.run_id) == batch.source.as_ref();
         let is_in_doubt = |nodes: &[NodeSlotView]| {
-            let mut holders = nodes
-                .iter()
-                .enumerate()
-                .filter(|(at, node)| node.keys > 0 && !is_source(*at));
+            let mut holders = nodes.iter().enumerate().filter(|(at, node)| node.keys > 0 && !is_source(*at));
             let sends_on = (0..nodes.len()).any(|at| is_source(at) && nodes[at].migrates == Some(wish.to));
             holders.any(|(at, node)| Some(at) != wish.to || !sends_on && node.owner != Some(at))
         };
@@ -259,11 +237,7 @@ impl<'a> SlotRun<'a> {
                 SlotStep::Take(words) => takes.extend(words.iter().map(with_slot)),
                 SlotStep::Tell(words) => tells.extend(words.iter().map(with_slot)),
                 SlotStep::Carry { from, to } => carries.push((*slot, *from, *to)),
-                SlotStep::Lost => {
-                    _ = self
-                        .stuck
-                        .insert(*slot, format!("no owner can be determined for slot {slot}"))
-                }
+                SlotStep::Lost => _ = self.stuck.insert(*slot, format!("no owner can be determined for slot {slot}")),
                 SlotStep::Closed(_) => {}
             }
         }
@@ -271,9 +245,7 @@ impl<'a> SlotRun<'a> {
             self.let_writes_go().await?;
         }
         if !takes.is_empty() && marks.is_empty() && !views.share_epoch {
-            return Err(SlotJobError::Later(
-                "an election is in progress: the nodes have different epochs".to_owned(),
-            ));
+            return Err(SlotJobError::Later("an election is in progress: the nodes have different epochs".to_owned()));
         }
         match [marks, takes, tells].into_iter().find(|words| !words.is_empty()) {
             Some(words) => self.set(&words).await.map(|()| true),
@@ -283,8 +255,7 @@ impl<'a> SlotRun<'a> {
 
     async fn let_writes_go(&mut self) -> Result<(), SlotJobError> {
         if let (Some(from), _) = self.ends_of(&self.batch()) {
-            self.order(from, &[command_with_args("CLIENT UNPAUSE", [])], Fence::ORDER_TIMEOUT)
-                .await?;
+            self.order(from, &[command_with_args("CLIENT UNPAUSE", [])], Fence::ORDER_TIMEOUT).await?;
         }
         self.change_batch(|batch| batch.holds_writes = false).await
     }
@@ -310,9 +281,7 @@ impl<'a> SlotRun<'a> {
             // Ignore this refusal: a node that gives its last slot away may become a replica, which rejects SETSLOT.
             let is_fault = |why: &&str| !why.contains("SETSLOT only with");
             let fault = replies.iter().filter_map(refusal).find(is_fault);
-            fault.map_or(Ok(()), |why| {
-                Err(refused(self.primaries.nodes[*node].0, "CLUSTER SETSLOT", why))
-            })
+            fault.map_or(Ok(()), |why| Err(refused(self.primaries.nodes[*node].0, "CLUSTER SETSLOT", why)))
         });
         let sent: Vec<Result<(), SlotJobError>> = all(sent).await;
         sent.into_iter().collect()
@@ -320,12 +289,7 @@ impl<'a> SlotRun<'a> {
 
     async fn finish(&mut self, slots: &Slots, steps: &[(u16, SlotStep)], wish: SlotIntent) -> Result<(), SlotJobError> {
         let has_arrived = |step: &SlotStep| matches!(step, SlotStep::Closed(at) if wish.to.is_none_or(|to| to == *at));
-        let arrived = Slots::of(
-            steps
-                .iter()
-                .filter(|(_, step)| has_arrived(step))
-                .map(|(slot, _)| *slot),
-        );
+        let arrived = Slots::of(steps.iter().filter(|(_, step)| has_arrived(step)).map(|(slot, _)| *slot));
         let (batch, name) = (self.batch(), self.cluster.name.clone());
         let mut owners = BTreeMap::<usize, Vec<u16>>::new();
         for (slot, step) in steps {
@@ -342,8 +306,7 @@ impl<'a> SlotRun<'a> {
             work.finish(slots, &arrived);
             // A rollback is no failure for `close`, which only needs the slots closed, on whichever node.
             if batch.route.is_none() && batch.turns_back && work.batch.is_none() {
-                work.ends
-                    .take_if(|end| matches!(end, SlotWorkAbort::Failed(why) if *why == batch.fault));
+                work.ends.take_if(|end| matches!(end, SlotWorkAbort::Failed(why) if *why == batch.fault));
             }
             if let Some((_, why)) = stuck {
                 work.ends = None;

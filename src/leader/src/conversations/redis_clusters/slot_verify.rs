@@ -50,10 +50,7 @@ impl SlotRun<'_> {
         let wanted = BTreeMap::from_iter(owners.iter().map(|(place, slots)| (address(place), slots.clone())));
         let mut progress = std::mem::take(&mut *self.calls.kept.verification());
         if progress.owners != wanted {
-            progress = Verification {
-                owners: wanted,
-                ..Verification::default()
-            };
+            progress = Verification { owners: wanted, ..Verification::default() };
         }
         let (found, now) = (self.find_fault(owners, &mut progress).await, self.calls.context.now());
         let result = match found {
@@ -135,21 +132,11 @@ impl SlotRun<'_> {
             let (wanted, info) =
                 count_keys_and_ask(self.calls, primary, slots, &[command_with_args("INFO", [])]).await?;
             let later = read_info(info.first()).map_err(|error| SlotJobError::Later(format!("{primary}: {error}")))?;
-            let at = |offset, keys| KeyCount {
-                offset,
-                keys,
-                volatile_keys: 0,
-                evicted_keys: 0,
-            };
-            return Ok(MissingKeys::between(
-                at(own.replica_offset, has),
-                at(later.primary_offset, wanted.total()),
-            ));
+            let at = |offset, keys| KeyCount { offset, keys, volatile_keys: 0, evicted_keys: 0 };
+            return Ok(MissingKeys::between(at(own.replica_offset, has), at(later.primary_offset, wanted.total())));
         }
         match self.calls.context.now().since(*moved_at) < LAG_MS {
-            true => Err(SlotJobError::Later(format!(
-                "{replica} has not received the keys of slots {slots} yet"
-            ))),
+            true => Err(SlotJobError::Later(format!("{replica} has not received the keys of slots {slots} yet"))),
             false => Ok(None),
         }
     }

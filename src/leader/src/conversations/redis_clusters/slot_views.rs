@@ -49,9 +49,7 @@ pub(super) struct SlotViews {
 
 impl<'a> Primaries<'a> {
     pub(super) fn of(picture: &'a RedisClusterSnapshot) -> Self {
-        let nodes = picture
-            .reachable_nodes()
-            .filter(|(_, its)| its.view.own.primary.is_none());
+        let nodes = picture.reachable_nodes().filter(|(_, its)| its.view.own.primary.is_none());
         let nodes = nodes.map(|(node, answers)| (node.address, answers)).collect();
         Self { picture, nodes }
     }
@@ -129,10 +127,7 @@ impl<'a> Primaries<'a> {
             Some(SlotMark::Importing) | None => None,
         };
         NodeSlotView {
-            owner: view
-                .lines()
-                .find(|(_, line)| line.slots.contains(slot))
-                .and_then(|(id, _)| self.place(id)),
+            owner: view.lines().find(|(_, line)| line.slots.contains(slot)).and_then(|(id, _)| self.place(id)),
             imports: mark == Some(&SlotMark::Importing),
             migrates: to.map(|to| self.place(to)),
             sends_to: to.and_then(|to| self.place_for(to)),
@@ -172,11 +167,7 @@ impl KeyCopy {
             Reply::Error(why) if why.starts_with("ASK ") => return Ok(None),
             _ => {
                 let (dump, text) = (None, "a copy that it does not serve".to_owned());
-                return Ok(Some(Self {
-                    dump,
-                    elements: None,
-                    text,
-                }));
+                return Ok(Some(Self { dump, elements: None, text }));
             }
         };
         let bytes = reply_as_u64(bytes);
@@ -221,9 +212,7 @@ async fn read_elements(
     };
     let mut request = command_with_args(command, [key]);
     request.extend(options.split_whitespace().map(Bytes::from));
-    let replies = calls
-        .ask_in(place, vec![command_with_args("ASKING", []), request])
-        .await?;
+    let replies = calls.ask_in(place, vec![command_with_args("ASKING", []), request]).await?;
     let Some(Reply::Array(words)) = replies.last() else {
         return Ok(None);
     };
@@ -231,9 +220,7 @@ async fn read_elements(
         Reply::Bulk(word) => Some(word.clone()),
         _ => None,
     };
-    let elements = words
-        .chunks(words_each)
-        .map(|element| element.iter().map(word).collect());
+    let elements = words.chunks(words_each).map(|element| element.iter().map(word).collect());
     Ok(match kind {
         "list" => elements.collect(),
         _ => elements.collect::<Option<BTreeSet<_>>>().map(Vec::from_iter),
@@ -266,17 +253,13 @@ pub(super) async fn describe_open(
         let holders = nodes.iter().zip(&primaries.nodes).filter(|(node, _)| node.keys > 0);
         let holders = Vec::from_iter(holders.map(|(node, (address, _))| (*address, node.keys)));
         if found.lines.len() < SLOTS_LISTED {
-            let keys = holders
-                .iter()
-                .map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
+            let keys = holders.iter().map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
             let keys = Some(Vec::from_iter(keys).join(", ")).filter(|keys| !keys.is_empty());
             let fate = match eventual_owner(nodes) {
                 Some(owner) => format!("will be assigned to {}", primaries.nodes[owner].0),
                 None => "no owner can be determined".to_owned(),
             };
-            found
-                .lines
-                .push(format!("slot {slot}: {}; {fate}", keys.as_deref().unwrap_or("no keys")));
+            found.lines.push(format!("slot {slot}: {}; {fate}", keys.as_deref().unwrap_or("no keys")));
         }
     }
     let holders = Vec::from_iter(primaries.nodes.iter().map(|(address, _)| *address).zip(&views.counts));
@@ -288,9 +271,7 @@ pub(super) async fn describe_open(
         }
     }
     let more = slots.count().saturating_sub(found.lines.len() as u64);
-    found
-        .lines
-        .extend((more > 0).then(|| format!("and {}", count(more, "more slot"))));
+    found.lines.extend((more > 0).then(|| format!("and {}", count(more, "more slot"))));
     Ok(found)
 }
 
@@ -302,9 +283,7 @@ async fn list_doubles(
 ) -> Result<(), SlotJobError> {
     let mut names = Vec::new();
     for address in both {
-        let keys = key_names(calls, address, &[(part, 5 * KEYS_OF_SLOT)])
-            .await?
-            .into_values();
+        let keys = key_names(calls, address, &[(part, 5 * KEYS_OF_SLOT)]).await?.into_values();
         names.push(BTreeSet::from_iter(keys.flatten()));
     }
     for key in names[0].intersection(&names[1]) {
@@ -313,20 +292,14 @@ async fn list_doubles(
             found.conflicts.push("and more keys".to_owned());
             break;
         }
-        let copies = (
-            KeyCopy::read(calls, (both[0], part.1), key).await?,
-            KeyCopy::read(calls, (both[1], part.1), key).await?,
-        );
+        let copies =
+            (KeyCopy::read(calls, (both[0], part.1), key).await?, KeyCopy::read(calls, (both[1], part.1), key).await?);
         if let (Some(one), Some(other)) = copies
             && !one.is_same(&other)
         {
             let [first, second] = both;
-            let text = format!(
-                "! {} is on {first} ({}) and on {second} ({})",
-                named_key(key, part),
-                one.text,
-                other.text
-            );
+            let text =
+                format!("! {} is on {first} ({}) and on {second} ({})", named_key(key, part), one.text, other.text);
             found.conflicts.push(text);
             found.holders.extend(both);
         }

@@ -35,8 +35,7 @@ pub(super) struct SlotSurvey {
 
 /// Whether the slots of a primary must be counted one by one.
 fn is_counted(node: &ObservedClusterNode) -> bool {
-    node.info()
-        .is_some_and(|info| info.keys > 0 && !info.release.has_slot_stats())
+    node.info().is_some_and(|info| info.keys > 0 && !info.release.has_slot_stats())
 }
 
 impl SlotSurvey {
@@ -91,7 +90,6 @@ impl SlotSurvey {
 
     pub(super) fn found(&self) -> BTreeMap<ClusterNodeId, NotableSlots> {
         let all = self.primaries.iter();
-        all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?)))
-            .collect()
+        all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?))).collect()
     }
 }

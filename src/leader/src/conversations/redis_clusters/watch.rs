@@ -141,9 +141,7 @@ impl ClusterWatch {
             }
             let picture = Arc::new(picture);
             self.picture = Some(picture.clone());
-            context
-                .redis_clusters()
-                .put(&self.name, picture, self.questions.sightings.clone());
+            context.redis_clusters().put(&self.name, picture, self.questions.sightings.clone());
         }
         let took_ms = context.now().since(began);
         Some(Duration::from_millis(pause_ms.saturating_sub(took_ms).max(MOVING_MS)))
@@ -163,9 +161,7 @@ impl ClusterWatch {
 
     fn is_due(&self, now: Instant) -> bool {
         let Some(picture) = &self.picture else { return true };
-        let is_alert = self
-            .news_at
-            .is_some_and(|at| now.since(at) < ALERT_MS.max(2 * picture.node_timeout_ms));
+        let is_alert = self.news_at.is_some_and(|at| now.since(at) < ALERT_MS.max(2 * picture.node_timeout_ms));
         let every_ms = match picture.is_healthy() {
             true => CALM_EVERY_MS,
             false if is_alert => 0,
@@ -206,9 +202,7 @@ impl ClusterWatch {
         let nodes = known_nodes(cluster, picture);
         if nodes != cluster.nodes {
             let on = cluster.version;
-            let is_done = commit(context, &self.name, RedisClusterChange::Nodes { on, nodes })
-                .await
-                .is_some();
+            let is_done = commit(context, &self.name, RedisClusterChange::Nodes { on, nodes }).await.is_some();
             return if is_done { MOVING_MS } else { CALM_MS };
         }
         let was_ordered = self.ordered.is_some() && self.ordered == cluster.work.moving;
@@ -230,11 +224,7 @@ impl ClusterWatch {
             }
             ClusterDecision::Step(step) => self.take(context, term, cluster, step).await.err(),
         };
-        let since = self
-            .waits
-            .take()
-            .filter(|_| !moves_on)
-            .map_or(context.now(), |(_, since)| since);
+        let since = self.waits.take().filter(|_| !moves_on).map_or(context.now(), |(_, since)| since);
         self.waits = waits.map(|why| (why, since));
         match &self.waits {
             Some(_) if context.now().since(since) > ALERT_MS => CALM_MS,
@@ -259,11 +249,8 @@ impl ClusterWatch {
     ) -> Result<(), String> {
         let last = self.last_orders.as_ref().filter(|last| last.orders == step.orders);
         if let Some(last) = last.filter(|last| context.now() < last.again_at) {
-            let given = || {
-                last.orders
-                    .first()
-                    .map(|order| format!("command sent to {}: {}", order.address, order.kind))
-            };
+            let given =
+                || last.orders.first().map(|order| format!("command sent to {}: {}", order.address, order.kind));
             return Err(last.fault.clone().or_else(given).unwrap_or_default());
         }
         let config = self.questions.config.clone();
@@ -286,22 +273,12 @@ impl ClusterWatch {
         }
         if fault.is_none() {
             for (address, failed) in orders.send_all(&step.orders).await {
-                self.questions
-                    .sightings
-                    .note_order(cluster, address, failed.as_deref(), context.now());
+                self.questions.sightings.note_order(cluster, address, failed.as_deref(), context.now());
                 fault = fault.or(failed);
             }
-            self.ordered = orders
-                .cluster
-                .work
-                .moving
-                .clone()
-                .filter(|_| *orders.was_sent.get_mut());
+            self.ordered = orders.cluster.work.moving.clone().filter(|_| *orders.was_sent.get_mut());
         }
-        let migrates = step
-            .orders
-            .iter()
-            .any(|order| matches!(order.kind, OrderKind::Migrate { .. }));
+        let migrates = step.orders.iter().any(|order| matches!(order.kind, OrderKind::Migrate { .. }));
         if let Some(fault) = fault.as_ref().filter(|_| migrates) {
             let mut work = Box::new(orders.cluster.work.clone());
             let batches = work.slots.iter_mut().filter_map(|slots| slots.batch.as_mut());
@@ -324,16 +301,9 @@ pub(super) async fn commit_work(
     cluster: &RedisCluster,
     work: Box<ClusterWork>,
 ) -> Result<RedisCluster, String> {
-    let change = RedisClusterChange::Work {
-        on: cluster.version,
-        work: work.clone(),
-    };
+    let change = RedisClusterChange::Work { on: cluster.version, work: work.clone() };
     let version = commit(context, &cluster.name, change).await;
-    Ok(RedisCluster {
-        version: version.ok_or("the next step is not committed yet")?,
-        work: *work,
-        ..cluster.clone()
-    })
+    Ok(RedisCluster { version: version.ok_or("the next step is not committed yet")?, work: *work, ..cluster.clone() })
 }
 
 /// Commits a change and returns the record's new version. A rejected change is replanned in the
@@ -351,10 +321,5 @@ pub(super) fn step_input<'a>(
     cluster: &'a RedisCluster,
     picture: &'a RedisClusterSnapshot,
 ) -> ClusterInput<'a> {
-    ClusterInput {
-        state,
-        cluster,
-        snapshot: picture,
-        times: state.times(context.times()),
-    }
+    ClusterInput { state, cluster, snapshot: picture, times: state.times(context.times()) }
 }

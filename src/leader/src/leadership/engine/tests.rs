@@ -57,13 +57,7 @@ impl FakeCluster {
         let nodes = BTreeMap::from([(1, Node::default())]);
         world.commit(Command::Nodes { nodes });
         let name = GroupName::new("g").unwrap();
-        world.commit(Command::Monitor {
-            host: None,
-            name,
-            primary: address(1),
-            quorum: 1,
-            settings: Vec::new(),
-        });
+        world.commit(Command::Monitor { host: None, name, primary: address(1), quorum: 1, settings: Vec::new() });
         world.catch_up();
         // Run a few turns, so that the leader records the members.
         for _ in 0..10 {
@@ -136,8 +130,7 @@ impl FakeCluster {
     /// An operator asks for a failover.
     fn asked(&mut self) -> Actions {
         let group = self.group().id;
-        self.engine
-            .failover(Some(group), FailoverOptions::default(), "operator");
+        self.engine.failover(Some(group), FailoverOptions::default(), "operator");
         self.turn()
     }
 }
@@ -191,19 +184,12 @@ fn a_request_outlives_a_proposal_that_came_too_late() {
     let mut world = FakeCluster::new();
     let id = world.group().id;
     assert!(proposed(&world.asked()).is_some());
-    world
-        .engine
-        .on_proposal_result(id, rejected(Rejection::Moved), 0, world.now);
+    world.engine.on_proposal_result(id, rejected(Rejection::Moved), 0, world.now);
     assert_eq!(world.turn(), []);
     assert_eq!(world.engine.wake_at(world.now), world.now.plus(MOVED_PROPOSAL_MS));
     let again = world.after(MOVED_PROPOSAL_MS);
-    assert!(
-        matches!(proposed(&again), Some(Command::OpenFailover { .. })),
-        "{again:?}"
-    );
-    world
-        .engine
-        .on_proposal_result(id, rejected(Rejection::InProgress), 0, world.now);
+    assert!(matches!(proposed(&again), Some(Command::OpenFailover { .. })), "{again:?}");
+    world.engine.on_proposal_result(id, rejected(Rejection::InProgress), 0, world.now);
     assert_eq!(answers(world.turn()), [("operator", Err(WriteError::InProgress))]);
 }
 
@@ -212,9 +198,7 @@ fn a_group_rests_after_a_proposal_that_failed() {
     let mut world = FakeCluster::new();
     let id = world.group().id;
     world.asked();
-    world
-        .engine
-        .on_proposal_result(id, Err(WriteError::Unknown), 0, world.now);
+    world.engine.on_proposal_result(id, Err(WriteError::Unknown), 0, world.now);
     assert_eq!(answers(world.turn()), [("operator", Err(WriteError::Unknown))]);
     world.engine.failover(Some(id), FailoverOptions::default(), "second");
     assert_eq!(world.after(FAILED_PROPOSAL_MS - 1), []);
@@ -235,9 +219,7 @@ fn a_request_is_refused_with_the_reason() {
     );
     let name = GroupName::new("g").unwrap();
     let group = world.group().id;
-    world
-        .engine
-        .failover(Some(group), FailoverOptions::default(), "operator");
+    world.engine.failover(Some(group), FailoverOptions::default(), "operator");
     world.commit(Command::Remove { name });
     world.catch_up();
     assert_eq!(answers(world.turn()), unknown, "removed meanwhile");
@@ -250,10 +232,7 @@ fn ordering() -> (FakeCluster, ConnectionId) {
     let mut actions = world.asked();
     for _ in 0..10 {
         let ordered = actions.iter().find_map(|action| match action {
-            LeaderAction::Run {
-                id,
-                job: ConnectionJob::Order { .. },
-            } => Some(*id),
+            LeaderAction::Run { id, job: ConnectionJob::Order { .. } } => Some(*id),
             _ => None,
         });
         if let Some(id) = ordered {
@@ -284,11 +263,7 @@ fn leadership_is_handed_over_when_no_order_is_under_way() {
     assert_eq!(world.engine.hand_over(world.now), None, "once");
     world.engine.take_actions();
     world.engine.mark_dirty([id.group]);
-    assert_eq!(
-        world.after(SLEEP_MS_MAX),
-        [],
-        "nothing is planned until that is settled"
-    );
+    assert_eq!(world.after(SLEEP_MS_MAX), [], "nothing is planned until that is settled");
     world.engine.resume_leadership();
     assert_ne!(world.turn(), []);
 }
@@ -316,10 +291,7 @@ fn at_the_end_of_leadership_an_operator_learns_whether_the_failover_was_proposed
     let group = world.group().id;
     world.engine.failover(Some(group), FailoverOptions::default(), "second");
     let answers: Vec<_> = world.engine.leave().collect();
-    assert_eq!(
-        answers,
-        [("second", WriteError::NoLeader), ("operator", WriteError::Unknown)]
-    );
+    assert_eq!(answers, [("second", WriteError::NoLeader), ("operator", WriteError::Unknown)]);
 }
 
 /// The members of a group are planned also when nothing else is heard of it.
@@ -329,29 +301,13 @@ fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
     let group = world.group().id;
     let copying = "role:master\r\nslave0:ip=10.0.0.2,port=6379,state=online,offset=100,lag=0\r\n\
                    slave1:ip=10.0.0.3,port=6379,state=online,offset=100,lag=0\r\n";
-    let joining = JoiningInstance {
-        run_id: RunId::new("c"),
-        may_discard: false,
-        copies: false,
-    };
-    let wanted = DesiredMembers {
-        joining: BTreeMap::from([(address(3), joining)]),
-        ..DesiredMembers::default()
-    };
+    let joining = JoiningInstance { run_id: RunId::new("c"), may_discard: false, copies: false };
+    let wanted = DesiredMembers { joining: BTreeMap::from([(address(3), joining)]), ..DesiredMembers::default() };
     let forgotten = MembersChange::Forget { address: address(3) };
     for change in [MembersChange::Want(wanted), MembersChange::Cancel, forgotten] {
         let change = PlannedWorkChange::Members { group, change };
         let reply = world.commit(Command::Planned { change });
-        assert!(
-            matches!(
-                reply,
-                WriteReply::Outcome {
-                    outcome: CommandOutcome::Done { .. },
-                    ..
-                }
-            ),
-            "{reply:?}"
-        );
+        assert!(matches!(reply, WriteReply::Outcome { outcome: CommandOutcome::Done { .. }, .. }), "{reply:?}");
         world.catch_up();
         assert_eq!(world.after(SCAN_EVERY_MS), []);
     }
@@ -362,8 +318,5 @@ fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
         proposed(&world.turn())
     };
     assert_eq!(sees_copy_after(100), None, "the order that detaches it is on its way");
-    assert!(
-        matches!(sees_copy_after(5_000), Some(Command::Learn { .. })),
-        "somebody has attached it"
-    );
+    assert!(matches!(sees_copy_after(5_000), Some(Command::Learn { .. })), "somebody has attached it");
 }

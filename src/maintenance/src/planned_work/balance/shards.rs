@@ -17,11 +17,7 @@ fn movable(input: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
         let home = input.state.region(primary.address);
         let fit = ranked_candidates(input, shard, ShardMovePurpose::Stay).into_iter();
         let fit = fit.filter(|(_, node, against)| against.is_none() && input.state.region(node.address) == home);
-        Movable {
-            group: shard,
-            primary: primary.address,
-            others: fit.map(|(_, node, _)| node.address).collect(),
-        }
+        Movable { group: shard, primary: primary.address, others: fit.map(|(_, node, _)| node.address).collect() }
     });
     shards.collect()
 }
@@ -30,9 +26,7 @@ fn movable(input: &ClusterInput<'_>) -> Vec<Movable<ShardNumber>> {
 pub fn spread_shards(input: &ClusterInput<'_>) -> BTreeMap<ShardNumber, Address> {
     let (movable, zones) = (movable(input), Zones::of(input.state));
     let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
-    movable
-        .iter()
-        .for_each(|shard| *counts.entry(shard.primary.ip).or_default() += 1);
+    movable.iter().for_each(|shard| *counts.entry(shard.primary.ip).or_default() += 1);
     let (moved, _) = spread(&movable, counts, |host| zones.of_ip(host));
     let place = |shard: &Movable<_>| moved.get(&shard.group).map_or(shard.primary, |(_, to)| *to);
     movable.iter().map(|shard| (shard.group, place(shard))).collect()

@@ -132,11 +132,7 @@ mod tests {
     }
 
     fn group(id: u64, host: u8, others: &[u8]) -> Movable {
-        Movable {
-            group: id,
-            primary: address(host),
-            others: others.iter().map(|host| address(*host)).collect(),
-        }
+        Movable { group: id, primary: address(host), others: others.iter().map(|host| address(*host)).collect() }
     }
 
     fn counts(movable: &[Movable], moved: &Moved, hosts: &[u8]) -> Vec<u64> {
@@ -150,18 +146,11 @@ mod tests {
         let now = hosts.iter().map(|host| address(*host).ip).zip(now);
         let zone = |ip| {
             let mut zones = zones.iter();
-            zones
-                .find(|(host, _)| address(*host).ip == ip)
-                .map_or("", |(_, zone)| *zone)
+            zones.find(|(host, _)| address(*host).ip == ip).map_or("", |(_, zone)| *zone)
         };
         let (moved, then) = spread(movable, now.collect(), zone);
         let places = counts(movable, &moved, hosts);
-        assert!(
-            hosts
-                .iter()
-                .zip(&places)
-                .all(|(host, count)| then[&address(*host).ip] == *count)
-        );
+        assert!(hosts.iter().zip(&places).all(|(host, count)| then[&address(*host).ip] == *count));
         (places, moved.len())
     }
 
@@ -169,11 +158,7 @@ mod tests {
     fn primaries_of_a_host_that_was_away_come_back() {
         let groups: Vec<Movable> = (0..6).map(|id| group(id, 1, &[2])).collect();
         assert_eq!(even(&groups, &[1, 2], &[]), (vec![3, 3], 3));
-        assert_eq!(
-            even(&groups[..1], &[1, 2], &[]),
-            (vec![1, 0], 0),
-            "nothing would be more even"
-        );
+        assert_eq!(even(&groups[..1], &[1, 2], &[]), (vec![1, 0], 0), "nothing would be more even");
     }
 
     /// No group of host 1 has a replica on host 3.
@@ -196,9 +181,7 @@ mod tests {
     fn no_distribution_is_more_even() {
         let mut seed = 7_u64;
         let mut draw = |below: u64| {
-            seed = seed
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % below
         };
         for _ in 0..300 {

@@ -56,11 +56,7 @@ impl PlannedRow for BalanceRow {
             region => format!("moving primaries to region {region}"),
         };
         let line = format!("{what}: {left} left to move, {end}");
-        if self.reason.is_empty() {
-            line
-        } else {
-            format!("{line} ({})", self.reason)
-        }
+        if self.reason.is_empty() { line } else { format!("{line} ({})", self.reason) }
     }
 }
 
@@ -70,14 +66,9 @@ pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
         let wishes = state.redis_clusters().flat_map(|cluster| cluster.work.wishes.values());
         wishes.filter(|wish| wish.spreads)
     };
-    let of_group = state
-        .placement_goals()
-        .next()
-        .map(|(_, wish)| (wish.until, wish.reason.to_string()));
+    let of_group = state.placement_goals().next().map(|(_, wish)| (wish.until, wish.reason.to_string()));
     let (until_ms, reason) = of_group.or_else(|| Some((shards().next()?.until, String::new())))?;
-    let regions = state
-        .placement_goals()
-        .filter_map(|(group, wish)| region_left(state, group, wish.to));
+    let regions = state.placement_goals().filter_map(|(group, wish)| region_left(state, group, wish.to));
     let regions = Vec::from_iter(BTreeSet::from_iter(regions));
     Some(BalanceRow {
         left: (state.placement_goals().count() + shards().count()) as u64,
@@ -100,10 +91,7 @@ impl PlannedWorkReconciler {
         let may_move = reasons.is_empty();
         let clusters = fleet.state.redis_clusters();
         for cluster in clusters.filter(|cluster| cluster.work.wishes.values().any(|wish| wish.spreads)) {
-            let picture = fleet
-                .seen
-                .redis_cluster(&cluster.name)
-                .filter(|picture| picture.waits_ms > 0);
+            let picture = fleet.seen.redis_cluster(&cluster.name).filter(|picture| picture.waits_ms > 0);
             let waits = picture.iter().flat_map(|picture| &picture.waits);
             waits.for_each(|why| reasons.add(&cluster.name, why));
         }
@@ -154,18 +142,12 @@ fn begin_moves(fleet: &mut ReconcilePass<'_>, ready: &[(&Arc<Group>, Address)]) 
     let pool = |group: &Group| state.pools_of(&group.name).first();
     let first = ready.iter().find(|(group, to)| leaves(group, *to));
     let Some((first, _)) = first.filter(|_| fleet.move_budget > 0) else {
-        return ready
-            .iter()
-            .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+        return ready.iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
     };
-    let batch = ready
-        .iter()
-        .filter(|(group, to)| leaves(group, *to) && pool(group) == pool(first));
+    let batch = ready.iter().filter(|(group, to)| leaves(group, *to) && pool(group) == pool(first));
     let batch: Vec<_> = batch.take(BATCH_MAX).collect();
     fleet.move_budget = fleet.move_budget.max(batch.len());
-    batch
-        .into_iter()
-        .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+    batch.into_iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
 }
 
 /// Returns the target's region if it differs from that of the current primary.

@@ -41,12 +41,7 @@ pub struct JoinTarget<'a> {
 
 impl<'a> JoinTarget<'a> {
     pub fn shard(config: &'a GroupConfig, primary: Address) -> Self {
-        Self {
-            config,
-            primary,
-            has_replicas: true,
-            is_shard: true,
-        }
+        Self { config, primary, has_replicas: true, is_shard: true }
     }
 }
 
@@ -94,9 +89,7 @@ pub struct AccessConfig {
 /// Keeps passwords and their hashes out of logs.
 impl fmt::Debug for AccessConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Access")
-            .field("asks_login", &self.requires_auth)
-            .finish_non_exhaustive()
+        f.debug_struct("Access").field("asks_login", &self.requires_auth).finish_non_exhaustive()
     }
 }
 
@@ -129,10 +122,8 @@ impl AccessConfig {
     ];
     /// Requests that test permissions without changing anything. They fail on their arguments if
     /// the nodes are permitted, and with a permission error otherwise.
-    pub const TRIALS: [&'static [&'static str]; 2] = [
-        &["CONFIG", "SET", "cfgserver-trial", "yes"],
-        &["ACL", "SETUSER", DEFAULT_USER, "cfgserver-trial"],
-    ];
+    pub const TRIALS: [&'static [&'static str]; 2] =
+        [&["CONFIG", "SET", "cfgserver-trial", "yes"], &["ACL", "SETUSER", DEFAULT_USER, "cfgserver-trial"]];
 
     /// Parses the replies to [`AccessConfig::QUERIES`], and to [`AccessConfig::TRIALS`] if those were sent
     /// too. `as_stranger` is the reply to an unauthenticated PING.
@@ -227,9 +218,7 @@ impl AccessConfig {
 }
 
 fn is_denied(text: &str) -> bool {
-    ["NOAUTH", "NOPERM", "ERR unknown command", "ERR unknown subcommand"]
-        .iter()
-        .any(|code| text.starts_with(code))
+    ["NOAUTH", "NOPERM", "ERR unknown command", "ERR unknown subcommand"].iter().any(|code| text.starts_with(code))
 }
 
 /// Parses an `ACL LIST` reply, which has one `user NAME RULES` line per user.
@@ -319,20 +308,14 @@ pub(super) fn admission<'a>(
         let request = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules(text));
         request.map(str::to_owned).collect()
     }));
-    Ok(AccessSetup {
-        saves_users: newcomer.has_user_file && !requests.is_empty(),
-        requests,
-    })
+    Ok(AccessSetup { saves_users: newcomer.has_user_file && !requests.is_empty(), requests })
 }
 
 /// Returns the blockers for TLS mismatches. An instance is published with one port, so its clients
 /// and replicas must all use TLS or none may.
 fn tls_faults(group: JoinTarget<'_>, primary: &AccessConfig, newcomer: &AccessConfig) -> Vec<String> {
     let mut faults = Vec::new();
-    let uses_tls = primary
-        .replicates_by_tls
-        .filter(|_| group.is_shard)
-        .unwrap_or(group.config.tls);
+    let uses_tls = primary.replicates_by_tls.filter(|_| group.is_shard).unwrap_or(group.config.tls);
     if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
         let (does, value) = match uses_tls {
             true => ("replicates without TLS, but the group uses TLS", "yes"),
@@ -342,9 +325,7 @@ fn tls_faults(group: JoinTarget<'_>, primary: &AccessConfig, newcomer: &AccessCo
     }
     if let (Some(port @ 1..), Some(0)) = (primary.tls_port, newcomer.tls_port) {
         let address = group.primary;
-        faults.push(format!(
-            "it has no TLS port, but the primary {address} has {port}: set tls-port on it"
-        ));
+        faults.push(format!("it has no TLS port, but the primary {address} has {port}: set tls-port on it"));
     }
     faults
 }

@@ -32,14 +32,7 @@ pub struct JoiningInstanceInfo {
 /// Assumes an instance without a password and with default settings.
 impl From<InstanceInfo> for JoiningInstanceInfo {
     fn from(info: InstanceInfo) -> Self {
-        Self {
-            info,
-            max_memory: 0,
-            min_replicas: 0,
-            priority: None,
-            databases: None,
-            access: AccessConfig::default(),
-        }
+        Self { info, max_memory: 0, min_replicas: 0, priority: None, databases: None, access: AccessConfig::default() }
     }
 }
 
@@ -87,10 +80,7 @@ pub struct MembershipBlockers {
 
 impl From<String> for MembershipBlockers {
     fn from(line: String) -> Self {
-        Self {
-            lines: vec![line],
-            with_keys: Vec::new(),
-        }
+        Self { lines: vec![line], with_keys: Vec::new() }
     }
 }
 
@@ -119,14 +109,7 @@ pub fn check_members(
             new.joining.insert(*address, before.clone());
             continue;
         }
-        match faults(
-            state,
-            group,
-            *address,
-            discard.contains(address),
-            newcomers.get(address),
-            data,
-        ) {
+        match faults(state, group, *address, discard.contains(address), newcomers.get(address), data) {
             Ok(process) => _ = new.joining.insert(*address, process),
             Err(faults) => {
                 lines.push(format!("{address} cannot join {}:", group.name));
@@ -135,18 +118,11 @@ pub fn check_members(
             }
         }
     }
-    let wanted: BTreeSet<Address> = group
-        .members
-        .keys()
-        .filter(|address| !leaving.contains(address))
-        .copied()
-        .collect();
+    let wanted: BTreeSet<Address> =
+        group.members.keys().filter(|address| !leaving.contains(address)).copied().collect();
     let wanted: BTreeSet<Address> = wanted.union(joining).copied().collect();
     if wanted.len() < group.members.len().min(2) {
-        lines.push(format!(
-            "{} would have no replica left: add an instance first",
-            group.name
-        ));
+        lines.push(format!("{} would have no replica left: add an instance first", group.name));
     } else if hosts(wanted.iter()) < hosts(group.members.keys()).min(wanted.len()) {
         let hosts = count(hosts(wanted.iter()) as u64, "host");
         lines.push(format!("{} would be on only {hosts}, fewer than now", group.name));
@@ -170,19 +146,12 @@ fn faults(
     found: Option<&Result<JoiningInstanceInfo, QueryError>>,
     data: &JoinRequirements,
 ) -> Result<JoiningInstance, MembershipBlockers> {
-    if let Some(other) = state
-        .owning_group(address)
-        .filter(|other| **other != group.name || state.group_at(address).is_some())
+    if let Some(other) =
+        state.owning_group(address).filter(|other| **other != group.name || state.group_at(address).is_some())
     {
         return Err(format!("it belongs to group {other}").into());
     }
-    let JoiningInstanceInfo {
-        info,
-        max_memory,
-        databases,
-        access,
-        ..
-    } = match found {
+    let JoiningInstanceInfo { info, max_memory, databases, access, .. } = match found {
         Some(Ok(found)) => found,
         Some(Err(error)) => return Err(unasked(group, error).into()),
         None => return Err("it was not queried".to_owned().into()),
@@ -228,37 +197,18 @@ fn faults(
     if state.is_drained(address.ip) {
         faults.push("its host is drained".to_owned());
     }
-    let capacity = InstanceCapacity {
-        release: &info.release,
-        max_memory: *max_memory,
-        databases: *databases,
-    };
-    let incoming = IncomingData {
-        release: &data.release,
-        bytes: data.bytes,
-        last_database: data.database,
-    };
-    faults.extend(
-        capacity_blockers(capacity, incoming, "the primary")
-            .iter()
-            .map(|why| format!("it {why}")),
-    );
+    let capacity = InstanceCapacity { release: &info.release, max_memory: *max_memory, databases: *databases };
+    let incoming = IncomingData { release: &data.release, bytes: data.bytes, last_database: data.database };
+    faults.extend(capacity_blockers(capacity, incoming, "the primary").iter().map(|why| format!("it {why}")));
     if let Some(primary) = &data.access
         && let Err(found) = admission(group, primary, access)
     {
         faults.extend(found);
     }
     if !faults.is_empty() {
-        return Err(MembershipBlockers {
-            lines: faults,
-            with_keys,
-        });
+        return Err(MembershipBlockers { lines: faults, with_keys });
     }
-    Ok(JoiningInstance {
-        run_id: info.run_id.clone(),
-        may_discard,
-        copies: false,
-    })
+    Ok(JoiningInstance { run_id: info.run_id.clone(), may_discard, copies: false })
 }
 
 /// Formats why an instance could not be queried, with advice if credentials or TLS are the likely
@@ -303,11 +253,7 @@ mod tests {
         });
         let group = state.group_named("orders").unwrap().clone();
         let members = BTreeMap::from([(ADDRESSES[0], member("a")), (ADDRESSES[1], member("b"))]);
-        let command = Command::Learn {
-            group: group.id,
-            on: group.version,
-            members,
-        };
+        let command = Command::Learn { group: group.id, on: group.version, members };
         apply(&mut state, &Entry::new(command, Timestamp(1)));
         state
     }
@@ -336,11 +282,7 @@ mod tests {
     fn all_that_speaks_against_an_instance_is_named_at_once() {
         let mut info = healthy_info("new", Role::Primary);
         (info.keys, info.release) = (1_204, ServerRelease::redis("6.2.14"));
-        let found = JoiningInstanceInfo {
-            max_memory: 4 << 30,
-            databases: Some(4),
-            ..JoiningInstanceInfo::from(info)
-        };
+        let found = JoiningInstanceInfo { max_memory: 4 << 30, databases: Some(4), ..JoiningInstanceInfo::from(info) };
         let against = checked(&state(), found, false, &[]).unwrap_err();
         let expected = [
             format!("{NEW} cannot join orders:"),
@@ -359,10 +301,7 @@ mod tests {
         info.run_id = RunId::substitute(6379, None);
         let found = |info: &InstanceInfo| JoiningInstanceInfo::from(info.clone());
         let refused = checked(&state(), found(&info), true, &[]).unwrap_err();
-        assert!(
-            refused.lines[1].contains("no run id") && refused.with_keys.is_empty(),
-            "{refused:?}"
-        );
+        assert!(refused.lines[1].contains("no run id") && refused.with_keys.is_empty(), "{refused:?}");
         info.keys = 0;
         assert!(checked(&state(), found(&info), true, &[]).is_ok());
     }

@@ -112,11 +112,7 @@ impl MembersRow {
             return;
         };
         let is_whole = info.primary_link_up;
-        self.copied_bytes += if is_whole {
-            data
-        } else {
-            info.sync_progress.estimate_transferred(data)
-        };
+        self.copied_bytes += if is_whole { data } else { info.sync_progress.estimate_transferred(data) };
         let loaded = [self.loaded_percent, info.loaded_percent];
         self.loaded_percent = loaded.into_iter().flatten().min();
     }
@@ -128,32 +124,21 @@ impl MembersRow {
             total => format!(": {}", format_size_progress(self.copied_bytes, total)),
         };
         let loaded = self.loaded_percent.map(|percent| format!(", {percent} % loaded"));
-        format!(
-            "{copied}{}, {}",
-            loaded.unwrap_or_default(),
-            format_duration(self.waits_ms)
-        )
+        format!("{copied}{}, {}", loaded.unwrap_or_default(), format_duration(self.waits_ms))
     }
 
     /// Formats the group's desired membership, current state and next steps.
     pub fn details(&self) -> Vec<String> {
         let mut now = vec![format!("{} primary", self.primary)];
         if !self.joining.is_empty() {
-            let verb = if self.sources.is_empty() {
-                "has yet to sync"
-            } else {
-                "is syncing from"
-            };
+            let verb = if self.sources.is_empty() { "has yet to sync" } else { "is syncing from" };
             let sources = match self.sources.as_slice() {
                 [] => "the data".to_owned(),
                 some => some.join(", "),
             };
             now.extend(self.joining.iter().map(|address| format!("{address} {verb} {sources}")));
             if self.copied_bytes > 0 {
-                now.push(format!(
-                    "{} transferred",
-                    format_size_progress(self.copied_bytes, self.total_bytes)
-                ));
+                now.push(format!("{} transferred", format_size_progress(self.copied_bytes, self.total_bytes)));
             }
         }
         let mut next = Vec::new();
@@ -172,10 +157,7 @@ impl MembersRow {
             format!("next: {}", next.join(", ")),
         ];
         lines.extend(self.waits.iter().map(|why| self.held_line(why)));
-        lines.push(format!(
-            "to cancel: cfgserver maintenance cancel {}",
-            shell::operand(&self.group)
-        ));
+        lines.push(format!("to cancel: cfgserver maintenance cancel {}", shell::operand(&self.group)));
         lines
     }
 
@@ -227,23 +209,16 @@ pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<DurationMs>) -> V
         (MembersPhase::Held, "held"),
     ];
     let counts = counts.map(|(phase, word)| (of(phase).count(), word));
-    let counts: Vec<String> = counts
-        .iter()
-        .filter(|(number, _)| *number > 0)
-        .map(|(number, word)| format!("{number} {word}"))
-        .collect();
+    let counts: Vec<String> =
+        counts.iter().filter(|(number, _)| *number > 0).map(|(number, word)| format!("{number} {word}")).collect();
     let groups_are = count_are(rows.len() as u64, "group");
     let lacked = match rows.iter().map(MembersRow::remaining_bytes).sum() {
         0 => String::new(),
         bytes => format!("; {} left to sync", data_size(bytes)),
     };
-    let left = left_ms
-        .map(|ms| format!(", about {} left", about(ms)))
-        .unwrap_or_default();
+    let left = left_ms.map(|ms| format!(", about {} left", about(ms))).unwrap_or_default();
     let counts = counts.join(", ");
-    let mut lines = vec![format!(
-        "{groups_are} not yet in the desired state: {counts}{lacked}{left}"
-    )];
+    let mut lines = vec![format!("{groups_are} not yet in the desired state: {counts}{lacked}{left}")];
     lines.extend(of(MembersPhase::Held).flat_map(|row| row.waits.iter().map(|why| row.held_line(why))));
     lines.extend(of(MembersPhase::Copying).map(|row| {
         let (sources, targets) = (row.sources.join(", "), row.joining.join(", "));

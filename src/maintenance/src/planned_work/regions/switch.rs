@@ -56,17 +56,9 @@ pub fn check_switch(
     times: ClockReading,
     now: Instant,
 ) -> (SwitchPlan, BTreeMap<GroupId, Option<DesiredPrimary>>) {
-    let mut plan = SwitchPlan {
-        to: request.to.clone(),
-        ..SwitchPlan::default()
-    };
+    let mut plan = SwitchPlan { to: request.to.clone(), ..SwitchPlan::default() };
     let mut wishes = BTreeMap::new();
-    let first_home = || {
-        state
-            .pools()
-            .map(|pool| &pool.config.home)
-            .find(|home| !home.is_empty())
-    };
+    let first_home = || state.pools().map(|pool| &pool.config.home).find(|home| !home.is_empty());
     let Some(named) = (if request.home { first_home() } else { Some(&request.to) }) else {
         let why = "no pool has a home region: set home = \"REGION\" in its section of the fleet file";
         plan.refused.push(why.to_owned());
@@ -112,12 +104,7 @@ pub fn check_switch(
     }
     let is_meant = |name: &PoolName, joined: &JoinedPair| {
         let is_all = request.pools.is_empty() && request.groups.is_empty();
-        is_all
-            || joined
-                .pools
-                .iter()
-                .chain([name])
-                .any(|pool| request.pools.contains(pool))
+        is_all || joined.pools.iter().chain([name]).any(|pool| request.pools.contains(pool))
     };
     plan.joined = super::turning_to(state, &request.to, is_meant);
     plan.moves = moving.len() as u64;
@@ -138,12 +125,9 @@ pub fn check_switch(
 /// have no home region.
 fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'a Group, &'a str)>, Vec<String>> {
     let (pools, groups) = (&request.pools, &request.groups);
-    let unknown_pools = pools
-        .iter()
-        .filter(|pool| state.pool(pool.as_str()).is_none() && !state.joins().pools.contains_key(*pool));
-    let unknown_groups = groups
-        .iter()
-        .filter(|group| state.group_named(group.as_str()).is_none());
+    let unknown_pools =
+        pools.iter().filter(|pool| state.pool(pool.as_str()).is_none() && !state.joins().pools.contains_key(*pool));
+    let unknown_groups = groups.iter().filter(|group| state.group_named(group.as_str()).is_none());
     let mut unknown: Vec<String> = unknown_pools
         .map(|pool| format!("there is no pool {pool}"))
         .chain(unknown_groups.map(|group| format!("there is no group {group}")))
@@ -189,9 +173,7 @@ fn successor(
     fit.copied().max_by_key(rank).ok_or_else(|| match there.as_slice() {
         [] => format!("has no replica in {region}"),
         there => {
-            let each = there
-                .iter()
-                .map(|address| format!("{address} {}", against(address).unwrap_or_default()));
+            let each = there.iter().map(|address| format!("{address} {}", against(address).unwrap_or_default()));
             each.collect::<Vec<_>>().join("; ")
         }
     })
@@ -214,9 +196,7 @@ fn check_settings(
     let replicas = group.members.len() as u64 - 1;
     let minimum = its.fixed_minimum(group);
     if minimum > replicas {
-        return Err(format!(
-            "{to} has min-replicas-to-write {minimum}, but would have only {replicas}"
-        ));
+        return Err(format!("{to} has min-replicas-to-write {minimum}, but would have only {replicas}"));
     }
     match settings
         .get(&group.primary)
@@ -250,23 +230,15 @@ impl SwitchPlan {
         }
         if self.moves > 0 {
             let groups_move = count_with_verb(self.moves, "group", ["moves its primary", "move their primaries"]);
-            lines.push(format!(
-                "{groups_move} {to}; writes pause once for a few round trips, and none are lost"
-            ));
+            lines.push(format!("{groups_move} {to}; writes pause once for a few round trips, and none are lost"));
         }
         if self.taken_back > 0 {
             let groups_stay = count_with_verb(self.taken_back, "group", ["stays", "stay"]);
-            lines.push(format!(
-                "{groups_stay} {there}: the previous region switchover is cancelled"
-            ));
+            lines.push(format!("{groups_stay} {there}: the previous region switchover is cancelled"));
         }
         lines.extend(super::deciding_line(&self.joined, &self.to));
         if self.proxies > 0 {
-            lines.push(format!(
-                "  {} after each pool{}",
-                proxies_follow(self.proxies),
-                by_restarts(self.restarts)
-            ));
+            lines.push(format!("  {} after each pool{}", proxies_follow(self.proxies), by_restarts(self.restarts)));
         }
         let (here, all) = self.nodes;
         if here * 2 <= all && !self.to.is_empty() {

@@ -69,21 +69,13 @@ pub fn check_takeover(
     times: ClockReading,
     now: Instant,
 ) -> (TakeoverPlan, RegionTakeover) {
-    let mut plan = TakeoverPlan {
-        to: request.to.clone(),
-        lost: request.lost.clone(),
-        ..TakeoverPlan::default()
-    };
-    let takeover = RegionTakeover {
-        to: request.to.clone(),
-        until: Timestamp(times.log.0.saturating_add(TAKEOVER_MS)),
-    };
+    let mut plan = TakeoverPlan { to: request.to.clone(), lost: request.lost.clone(), ..TakeoverPlan::default() };
+    let takeover = RegionTakeover { to: request.to.clone(), until: Timestamp(times.log.0.saturating_add(TAKEOVER_MS)) };
     let regions = Regions::containing(state, &request.to).and_then(|_| Regions::containing(state, &request.lost));
     let regions = match regions {
         Ok(regions) if request.to != request.lost => regions,
         Ok(_) => {
-            plan.refused
-                .push(format!("{} cannot take over from itself", request.to));
+            plan.refused.push(format!("{} cannot take over from itself", request.to));
             return (plan, takeover);
         }
         Err(why) => {
@@ -118,9 +110,7 @@ pub fn check_takeover(
             Ok((next, behind)) => {
                 plan.groups += 1;
                 let is_there = |address: &Address| regions.of_ip(address.ip) == request.to;
-                let hindrance = look
-                    .hindrance(next)
-                    .or_else(|| lacks_replicas(group, &sightings, next, is_there));
+                let hindrance = look.hindrance(next).or_else(|| lacks_replicas(group, &sightings, next, is_there));
                 if let Some(why) = hindrance {
                     let why = format!("{next} {why}");
                     plan.hindered.entry(why).or_default().push(group.name.to_string());
@@ -167,10 +157,7 @@ fn lacks_replicas(
     is_there: impl Fn(&Address) -> bool,
 ) -> Option<String> {
     let needs_replicas = sightings.get(&next)?.last_info.as_ref()?.needs_replicas && !group.manages_minimum();
-    let is_alone = !group
-        .members
-        .keys()
-        .any(|address| *address != next && is_there(address));
+    let is_alone = !group.members.keys().any(|address| *address != next && is_there(address));
     (needs_replicas && is_alone).then(|| {
         "has min-replicas-to-write but would have no replica, so it would refuse writes (run CONFIG SET min-replicas-to-write 0 on it)"
             .to_owned()
@@ -211,14 +198,8 @@ impl TakeoverPlan {
         let (to, lost) = (&self.to, &self.lost);
         let deciding = super::deciding_line(&self.joined, to);
         if self.groups == 0 && self.stays.is_empty() {
-            let but = if self.joined_groups > 0 {
-                ", except those of joined pools"
-            } else {
-                ""
-            };
-            return std::iter::once(format!("no primary is in {lost}{but}"))
-                .chain(deciding)
-                .collect();
+            let but = if self.joined_groups > 0 { ", except those of joined pools" } else { "" };
+            return std::iter::once(format!("no primary is in {lost}{but}")).chain(deciding).collect();
         }
         let mut lines = vec![format!(
             "{} would fail over to {to}. {} unreachable for up to {}.",
@@ -243,14 +224,10 @@ impl TakeoverPlan {
         }
         if self.unknown > 0 {
             let primaries = count_with_verb(self.unknown, "primary", ["was", "were"]);
-            lines.push(format!(
-                "{primaries} never reached from here: the replication lag there is unknown."
-            ));
+            lines.push(format!("{primaries} never reached from here: the replication lag there is unknown."));
         }
         lines.push(format!("Anything written in {lost} since then will also be lost."));
-        lines.push(format!(
-            "No node can verify whether {lost} still accepts writes. Isolate it first."
-        ));
+        lines.push(format!("No node can verify whether {lost} still accepts writes. Isolate it first."));
         lines.extend(deciding);
         let stays = GroupedReasons(self.stays.clone()).lines().into_iter();
         lines.extend(stays.map(|line| format!("! {line}")));

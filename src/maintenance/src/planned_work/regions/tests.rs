@@ -42,11 +42,7 @@ fn address(region: u8, group: u8) -> Address {
 
 impl Fleet {
     fn new() -> Self {
-        let mut fleet = Self {
-            state: State::default(),
-            seen: BTreeMap::new(),
-            unfollowed: None,
-        };
+        let mut fleet = Self { state: State::default(), seen: BTreeMap::new(), unfollowed: None };
         fleet.apply(Command::Raise { level: LEVEL });
         let list = |name: &str, value: &str| (name.to_owned(), vec![value.to_owned()]);
         let file = AppliedFile {
@@ -55,14 +51,9 @@ impl Fleet {
             ..AppliedFile::default()
         };
         fleet.apply(Command::ApplyFleet {
-            change: Box::new(FleetChange {
-                file: Some(file),
-                ..FleetChange::default()
-            }),
+            change: Box::new(FleetChange { file: Some(file), ..FleetChange::default() }),
         });
-        fleet.apply(Command::Planned {
-            change: PlannedWorkChange::Switch(PlannedWorkMode::On),
-        });
+        fleet.apply(Command::Planned { change: PlannedWorkChange::Switch(PlannedWorkMode::On) });
         for number in [1, 2] {
             let (here, there) = (address(1, number), address(2, number));
             fleet.apply(Command::Monitor {
@@ -75,25 +66,12 @@ impl Fleet {
             let group = fleet.state.group_at(here).unwrap().clone();
             // Give every group its own replication id and run ids.
             let (leader, follower) = (format!("a{number}"), format!("b{number}"));
-            let data = Some(Lineage {
-                replid: format!("data{number}").into(),
-                replid2: None,
-            });
-            let member = |run_id: &str| Member {
-                lineage: data.clone(),
-                ..member(run_id)
-            };
+            let data = Some(Lineage { replid: format!("data{number}").into(), replid2: None });
+            let member = |run_id: &str| Member { lineage: data.clone(), ..member(run_id) };
             let members = BTreeMap::from([(here, member(&leader)), (there, member(&follower))]);
-            fleet.apply(Command::Learn {
-                group: group.id,
-                on: group.version,
-                members,
-            });
+            fleet.apply(Command::Learn { group: group.id, on: group.version, members });
             let mut leads = healthy_info(&leader, Role::Primary);
-            leads.replicas = vec![ReplicaLine {
-                address: there,
-                offset: 100,
-            }];
+            leads.replicas = vec![ReplicaLine { address: there, offset: 100 }];
             let mut follows = healthy_info(&follower, Role::Replica);
             follows.primary = Some(here);
             (leads.lineage, follows.lineage) = (data.clone(), data);
@@ -116,29 +94,14 @@ impl Fleet {
     }
 
     fn switch(&self, to: &str, partly: bool) -> (SwitchPlan, BTreeMap<GroupId, Option<Address>>) {
-        let request = SwitchRequest {
-            to: to.to_owned(),
-            partly,
-            ..SwitchRequest::default()
-        };
-        let (plan, wishes) = check_switch(
-            &self.state,
-            &request,
-            self,
-            &BTreeMap::new(),
-            ClockReading::both(WALL),
-            NOW,
-        );
+        let request = SwitchRequest { to: to.to_owned(), partly, ..SwitchRequest::default() };
+        let (plan, wishes) = check_switch(&self.state, &request, self, &BTreeMap::new(), ClockReading::both(WALL), NOW);
         let wishes = wishes.into_iter().map(|(id, wish)| (id, wish.map(|wish| wish.to)));
         (plan, wishes.collect())
     }
 
     fn take_over(&self) -> TakeoverPlan {
-        let request = TakeoverRequest {
-            to: "nj".to_owned(),
-            lost: "bj".to_owned(),
-            ..TakeoverRequest::default()
-        };
+        let request = TakeoverRequest { to: "nj".to_owned(), lost: "bj".to_owned(), ..TakeoverRequest::default() };
         check_takeover(&self.state, &request, self, ClockReading::both(WALL), NOW).0
     }
 }
@@ -153,10 +116,7 @@ fn a_switch_names_every_group_that_cannot_move() {
     fleet.change(address(2, 2), |info| info.primary_link_up = false);
     let (plan, _) = fleet.switch("nj", false);
     let lines = plan.staying();
-    assert!(
-        plan.moves == 1 && lines.len() == 1 && lines[0].starts_with("orders-2: "),
-        "{lines:?}"
-    );
+    assert!(plan.moves == 1 && lines.len() == 1 && lines[0].starts_with("orders-2: "), "{lines:?}");
     let (plan, _) = fleet.switch("bj", false);
     assert_eq!(plan.summary(), ["all primaries are in bj"]);
     let (plan, _) = fleet.switch("sh", false);
@@ -168,16 +128,10 @@ fn the_next_pool_waits_until_the_proxy_has_followed_the_one_before() {
     let mut fleet = Fleet::new();
     let wish = |fleet: &mut Fleet, number| {
         let id = fleet.state.group_at(address(1, number)).unwrap().id;
-        let wish = DesiredPrimary {
-            to: address(2, number),
-            until: Timestamp(3_600_000),
-            reason: "rehearsal".into(),
-        };
+        let wish = DesiredPrimary { to: address(2, number), until: Timestamp(3_600_000), reason: "rehearsal".into() };
         let others = fleet.seen.keys().map(|other| (*other, None));
         let groups = others.chain([(id, Some(wish))]).collect();
-        fleet.apply(Command::Planned {
-            change: PlannedWorkChange::Wish { groups },
-        });
+        fleet.apply(Command::Planned { change: PlannedWorkChange::Wish { groups } });
         id
     };
     let mut watch = PlannedWorkReconciler::new(Instant(0));
@@ -197,21 +151,9 @@ fn the_next_pool_waits_until_the_proxy_has_followed_the_one_before() {
 #[test]
 fn a_switch_is_taken_back_by_the_same_command() {
     let mut fleet = Fleet::new();
-    let request = SwitchRequest {
-        to: "nj".to_owned(),
-        ..SwitchRequest::default()
-    };
-    let (_, groups) = check_switch(
-        &fleet.state,
-        &request,
-        &fleet,
-        &BTreeMap::new(),
-        ClockReading::both(WALL),
-        NOW,
-    );
-    fleet.apply(Command::Planned {
-        change: PlannedWorkChange::Wish { groups },
-    });
+    let request = SwitchRequest { to: "nj".to_owned(), ..SwitchRequest::default() };
+    let (_, groups) = check_switch(&fleet.state, &request, &fleet, &BTreeMap::new(), ClockReading::both(WALL), NOW);
+    fleet.apply(Command::Planned { change: PlannedWorkChange::Wish { groups } });
     let (plan, wishes) = fleet.switch("bj", false);
     assert_eq!((plan.moves, plan.taken_back), (0, 2));
     assert!(wishes.values().all(Option::is_none));
@@ -257,26 +199,15 @@ fn a_takeover_says_first_what_would_not_fit_into_the_other_region() {
     let plan = fleet.take_over();
     assert_eq!((plan.groups, plan.stays.len(), plan.hindered.len()), (2, 0, 2));
     let lines = plan.summary().join("\n");
-    assert!(
-        lines.contains("! orders-1: 10.2.0.1:6379 has a maxmemory of 6.0 MiB"),
-        "{lines}"
-    );
-    assert!(
-        lines.contains("! orders-2: 10.2.0.2:6379 has a maxmemory of 6.0 MiB"),
-        "{lines}"
-    );
+    assert!(lines.contains("! orders-1: 10.2.0.1:6379 has a maxmemory of 6.0 MiB"), "{lines}");
+    assert!(lines.contains("! orders-2: 10.2.0.2:6379 has a maxmemory of 6.0 MiB"), "{lines}");
 }
 
 #[test]
 fn no_primary_moves_to_a_release_that_the_others_cannot_follow() {
     let mut fleet = Fleet::new();
-    fleet.change(address(2, 2), |info| {
-        info.release = cfgserver_model::ServerRelease::redis("8.2.3")
-    });
+    fleet.change(address(2, 2), |info| info.release = cfgserver_model::ServerRelease::redis("8.2.3"));
     let (plan, wishes) = fleet.switch("nj", false);
     let lines = plan.staying();
-    assert!(
-        wishes.len() == 1 && lines[0].contains("runs an older version than 10.2.0.2:6379"),
-        "{lines:?}"
-    );
+    assert!(wishes.len() == 1 && lines[0].contains("runs an older version than 10.2.0.2:6379"), "{lines:?}");
 }

@@ -40,10 +40,7 @@ const DRAINS_OF_HOST_1: &[ClusterTestCase] = &[
 #[test]
 fn a_drain_leaves_each_shard_a_copy_and_the_primaries_a_majority() {
     check(DRAINS_OF_HOST_1, |bench| {
-        let request = DrainRequest {
-            hosts: BTreeSet::from([host(1)]),
-            ..DrainRequest::default()
-        };
+        let request = DrainRequest { hosts: BTreeSet::from([host(1)]), ..DrainRequest::default() };
         let (times, now) = (bench.scene().times, bench.picture.at);
         let (plan, _) = check_drain(&bench.state, &request, bench, &BTreeMap::new(), times, now);
         let obstacles = plan.refused.iter().flat_map(|obstacle| {
@@ -51,10 +48,9 @@ fn a_drain_leaves_each_shard_a_copy_and_the_primaries_a_majority() {
             rows.map(|(what, why)| format!("{:?} {what}: {why}", obstacle.kind))
         });
         match plan.refused.is_empty() {
-            true => format!(
-                "{} instances, {} moves, {} with one copy",
-                plan.instances, plan.moves, plan.one_copy_shards
-            ),
+            true => {
+                format!("{} instances, {} moves, {} with one copy", plan.instances, plan.moves, plan.one_copy_shards)
+            }
             false => obstacles.collect::<Vec<_>>().join("; "),
         }
     });

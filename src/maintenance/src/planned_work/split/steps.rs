@@ -118,12 +118,7 @@ impl PlannedWorkReconciler {
         let (mut ready, mut held) = (BTreeMap::<&PoolName, Vec<SplitCutover>>::new(), BTreeSet::new());
         let mut parting = BTreeSet::new();
         for (row, (pool, name, split)) in rows.iter_mut().zip(state.splits()) {
-            let mut looked = PolledSplit {
-                pool,
-                name,
-                split,
-                reasons: GroupedReasons::default(),
-            };
+            let mut looked = PolledSplit { pool, name, split, reasons: GroupedReasons::default() };
             match &split.stage {
                 SplitStage::Copying => {
                     let is_next = parting.insert(&split.from) && !has_former(state, split);
@@ -169,10 +164,7 @@ impl PlannedWorkReconciler {
         // proxy that still has its address would write all keys there.
         let of = BTreeSet::from([group.id]);
         looked.reasons = fleet.lagging_proxies(&of, &split.ignored_proxies);
-        if state
-            .membership(group.id)
-            .is_some_and(|membership| membership.is_active())
-        {
+        if state.membership(group.id).is_some_and(|membership| membership.is_active()) {
             looked.reasons.add(&group.name, "new instances join first");
             return None;
         }
@@ -197,10 +189,7 @@ impl PlannedWorkReconciler {
                 self.refresh(fleet, group.id);
             }
         }
-        for proxy in fleet
-            .seen
-            .behind(&looked.pool.name, split.names, &split.ignored_proxies)
-        {
+        for proxy in fleet.seen.behind(&looked.pool.name, split.names, &split.ignored_proxies) {
             looked.reasons.add(format!("proxy {proxy}"), UNKNOWN_NAMES);
         }
         fleet.add_unreachable_proxies(&of, &split.ignored_proxies, &mut looked.reasons);
@@ -291,9 +280,7 @@ impl PlannedWorkReconciler {
         if others
             .any(|(_, _, other)| other.from == looked.split.from && !matches!(other.stage, SplitStage::Cleaning { .. }))
         {
-            looked
-                .reasons
-                .add(&looked.split.from, "waiting for another part of its split to leave");
+            looked.reasons.add(&looked.split.from, "waiting for another part of its split to leave");
         }
         for group in &groups {
             if let Some(why) = lacks_data(fleet.state, group, &fleet.seen.sightings(group.id)) {
@@ -322,10 +309,7 @@ impl PlannedWorkReconciler {
             waits_for_proxies = false;
             let process = group.primary_member().and_then(|member| member.run_id.clone());
             if progress.of != process {
-                *progress = CleanupProgress {
-                    of: process,
-                    ..CleanupProgress::default()
-                };
+                *progress = CleanupProgress { of: process, ..CleanupProgress::default() };
             }
             if progress.is_done {
                 let (on, group) = (looked.split.version, group.name.clone());
@@ -336,10 +320,7 @@ impl PlannedWorkReconciler {
                 looked.reasons.add(&group.name, why);
                 continue;
             }
-            let joins = fleet
-                .state
-                .membership(group.id)
-                .filter(|membership| membership.is_active());
+            let joins = fleet.state.membership(group.id).filter(|membership| membership.is_active());
             if joins.is_some() {
                 // Deleting many keys now could force a joining instance into a full resync.
                 looked.reasons.add(&group.name, "new instances join first");
@@ -385,23 +366,14 @@ fn has_former(state: &State, split: &Split) -> bool {
 
 fn groups_of(fleet: &ReconcilePass<'_>, looked: &PolledSplit<'_>) -> Vec<std::sync::Arc<Group>> {
     let names = [&looked.split.from, looked.name];
-    let groups = names
-        .into_iter()
-        .filter_map(|name| fleet.state.group_named(name.as_str()));
+    let groups = names.into_iter().filter_map(|name| fleet.state.group_named(name.as_str()));
     groups.cloned().collect()
 }
 
 /// Commits a step once, and retries later if it had no effect.
 fn commit(fleet: &mut ReconcilePass<'_>, looked: &PolledSplit<'_>, known: &mut SplitTracker, change: SplitChange) {
-    if known
-        .committed
-        .is_due(looked.name.clone(), looked.split.version, fleet.now)
-    {
-        let change = PlannedWorkChange::Split {
-            pool: looked.pool.name.clone(),
-            group: looked.name.clone(),
-            change,
-        };
+    if known.committed.is_due(looked.name.clone(), looked.split.version, fleet.now) {
+        let change = PlannedWorkChange::Split { pool: looked.pool.name.clone(), group: looked.name.clone(), change };
         fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
     }
 }

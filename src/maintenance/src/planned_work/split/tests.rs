@@ -34,10 +34,7 @@ fn name(text: &str) -> GroupName {
 }
 
 fn lineage(replid: &str) -> Lineage {
-    Lineage {
-        replid: replid.into(),
-        replid2: Some("data".into()),
-    }
+    Lineage { replid: replid.into(), replid2: Some("data".into()) }
 }
 
 fn pool() -> PoolName {
@@ -45,16 +42,8 @@ fn pool() -> PoolName {
 }
 
 fn config(hash: KeyHash) -> PoolConfig {
-    let rules = RingConfig {
-        hash,
-        distribution: Distribution::Modula,
-        hash_tag: None,
-    };
-    let server = |text| PoolServer {
-        name: ServerName::new(text).unwrap(),
-        weight: 1,
-        group: name("g"),
-    };
+    let rules = RingConfig { hash, distribution: Distribution::Modula, hash_tag: None };
+    let server = |text| PoolServer { name: ServerName::new(text).unwrap(), weight: 1, group: name("g") };
     PoolConfig::new(rules, ["s", "t"].map(server).into())
 }
 
@@ -117,39 +106,16 @@ impl Parted {
         let mut parted = Self::copying();
         let (group, on) = parted.version("g");
         let run_id = |text: &str| RunId::new(text);
-        let twin = SplitCandidate {
-            address: NEW,
-            run_id: run_id("c"),
-        };
-        parted.apply(Command::OpenSplit {
-            group,
-            on,
-            candidate: KEPT,
-            run_id: run_id("b"),
-            twin,
-        });
-        let proof = |process: &str| SwitchProof {
-            run_id: run_id(process),
-            lineage: Some(lineage(process)),
-            fork: None,
-        };
+        let twin = SplitCandidate { address: NEW, run_id: run_id("c") };
+        parted.apply(Command::OpenSplit { group, on, candidate: KEPT, run_id: run_id("b"), twin });
+        let proof =
+            |process: &str| SwitchProof { run_id: run_id(process), lineage: Some(lineage(process)), fork: None };
         let (group, on) = parted.version("g");
         let epoch = parted.state.group(group).unwrap().epoch;
-        parted.apply(Command::CompleteSplit {
-            group,
-            on,
-            epoch,
-            proof: proof("b"),
-            twin: proof("c"),
-        });
+        parted.apply(Command::CompleteSplit { group, on, epoch, proof: proof("b"), twin: proof("c") });
         for half in ["g", "n"] {
             let (group, on) = parted.version(half);
-            parted.apply(Command::EndFailover {
-                group,
-                on,
-                epoch,
-                timed_out: false,
-            });
+            parted.apply(Command::EndFailover { group, on, epoch, timed_out: false });
         }
         for (address, process) in [(KEPT, "b"), (NEW, "c")] {
             parted.sees(address, process, lineage(process));
@@ -181,10 +147,7 @@ impl Parted {
 
     /// The primary of a half was restarted without its data, and the leader has recorded that.
     fn is_emptied(&mut self, half: &str, address: Address) {
-        let fresh = Lineage {
-            replid: "fresh".into(),
-            replid2: None,
-        };
+        let fresh = Lineage { replid: "fresh".into(), replid2: None };
         self.sees(address, "restarted", fresh.clone());
         let (group, on) = self.version(half);
         let mut member = member("restarted");
@@ -196,11 +159,7 @@ impl Parted {
     /// All proxies follow.
     fn is_followed(&mut self) {
         let on = self.state.pool("p").unwrap().splits[&name("n")].version;
-        let change = PlannedWorkChange::Split {
-            pool: pool(),
-            group: name("n"),
-            change: SplitChange::Followed { on },
-        };
+        let change = PlannedWorkChange::Split { pool: pool(), group: name("n"), change: SplitChange::Followed { on } };
         self.apply(Command::Planned { change });
     }
 
@@ -233,14 +192,7 @@ fn put_aside() -> InstanceInfo {
 
 fn detaches(steps: &[PlannedStep]) -> bool {
     let is_order = |step: &PlannedStep| {
-        matches!(
-            step,
-            PlannedStep::Visit(Visit {
-                address: FORMER,
-                order: VisitOrder::Detach { .. },
-                ..
-            })
-        )
+        matches!(step, PlannedStep::Visit(Visit { address: FORMER, order: VisitOrder::Detach { .. }, .. }))
     };
     steps.iter().any(is_order)
 }
@@ -253,11 +205,7 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
         parted.now += 60_000;
         let now = Instant(parted.now);
         for (address, process, release) in [(FORMER, "a", former), (KEPT, "b", "8.8.0"), (NEW, "c", "8.8.0")] {
-            let role = if address == FORMER {
-                Role::Primary
-            } else {
-                Role::Replica
-            };
+            let role = if address == FORMER { Role::Primary } else { Role::Replica };
             let mut info = healthy_info(process, role);
             (info.release, info.primary) = (ServerRelease::redis(release), (address != FORMER).then_some(FORMER));
             parted.seen.insert(address, up_sighting(info, now));
@@ -279,10 +227,7 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
 fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
     let restarted = |change: fn(&mut InstanceInfo)| {
         let mut info = healthy_info("restarted", Role::Primary);
-        info.lineage = Some(Lineage {
-            replid: "fresh".into(),
-            replid2: None,
-        });
+        info.lineage = Some(Lineage { replid: "fresh".into(), replid2: None });
         change(&mut info);
         info
     };
@@ -296,22 +241,10 @@ fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
         waiting
     };
     assert!(is_detached(restarted(|info| info.lineage = Some(lineage("fresh")))));
-    assert!(
-        is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(0))),
-        "without its data"
-    );
-    assert!(
-        is_detached(restarted(|info| info.loaded = LoadedKeys::AtLeast(900))),
-        "Redis 6.2"
-    );
-    assert!(
-        !is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(5))),
-        "a new owner with data of its own"
-    );
-    assert!(
-        !is_detached(restarted(|info| info.uptime_s = 90)),
-        "it ran before the halves parted"
-    );
+    assert!(is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(0))), "without its data");
+    assert!(is_detached(restarted(|info| info.loaded = LoadedKeys::AtLeast(900))), "Redis 6.2");
+    assert!(!is_detached(restarted(|info| info.loaded = LoadedKeys::Snapshot(5))), "a new owner with data of its own");
+    assert!(!is_detached(restarted(|info| info.uptime_s = 90)), "it ran before the halves parted");
 }
 
 #[test]
@@ -320,10 +253,7 @@ fn a_master_at_the_address_of_a_former_primary_is_another_one_after_a_while() {
     parted.is_followed();
     let is_detached = |parted: &mut Parted, replid: &str| {
         let mut info = healthy_info("another", Role::Primary);
-        info.lineage = Some(Lineage {
-            replid: replid.into(),
-            replid2: None,
-        });
+        info.lineage = Some(Lineage { replid: replid.into(), replid2: None });
         detaches(&parted.visited(info))
     };
     parted.now += 3_600_000;
@@ -339,10 +269,7 @@ fn the_former_primary_keeps_the_last_copy_however_many_keys_the_emptied_one_has(
     parted.is_followed();
     assert_eq!(parted.visited(put_aside()), []);
     let waits = parted.waits();
-    assert!(
-        waits.contains("cfgserver failover g --allow-old-data --to 10.0.0.1:6379"),
-        "{waits}"
-    );
+    assert!(waits.contains("cfgserver failover g --allow-old-data --to 10.0.0.1:6379"), "{waits}");
     let mut well = Parted::new();
     well.is_followed();
     let run_id = RunId::new("a");
@@ -362,16 +289,9 @@ fn a_loss_is_accepted_only_by_a_word_about_it() {
     parted.changes(whole, MembersChange::Cancel);
     parted.is_emptied("n", NEW);
     let (half, _) = parted.version("n");
-    let joining = JoiningInstance {
-        run_id: RunId::new("d"),
-        may_discard: false,
-        copies: false,
-    };
+    let joining = JoiningInstance { run_id: RunId::new("d"), may_discard: false, copies: false };
     let joining = BTreeMap::from([("10.0.0.9:6379".parse().unwrap(), joining)]);
-    let new = DesiredMembers {
-        joining,
-        ..DesiredMembers::default()
-    };
+    let new = DesiredMembers { joining, ..DesiredMembers::default() };
     parted.changes(half, MembersChange::Want(new));
     let hold = MembersChange::Hold {
         on: parted.state.membership(half).unwrap().version,
@@ -402,10 +322,7 @@ fn a_restore_finds_the_former_primary_at_each_stage() {
 fn no_half_deletes_the_last_copy_of_the_other() {
     let cleans = |parted: &mut Parted| {
         let steps = parted.look();
-        steps
-            .iter()
-            .filter(|step| matches!(step, PlannedStep::Clean(_)))
-            .count()
+        steps.iter().filter(|step| matches!(step, PlannedStep::Clean(_))).count()
     };
     let followed = || {
         let mut parted = Parted::new();

@@ -59,20 +59,14 @@ impl<'a> ReconcilePass<'a> {
 
     /// Whether all instances on a host are down.
     pub(crate) fn is_down(&self, host: IpAddr, shards: &HostShards) -> bool {
-        let groups = self
-            .state
-            .groups_on(host)
-            .into_iter()
-            .filter_map(|id| self.state.group(id));
+        let groups = self.state.groups_on(host).into_iter().filter_map(|id| self.state.group(id));
         let verdicts = groups.flat_map(|group| {
             let seen = self.seen.sightings(group.id);
             let own = own_on(group, host).map(|(address, _)| seen.get(address).is_some_and(is_dead));
             own.collect::<Vec<bool>>()
         });
         let mut verdicts = verdicts.chain((shards.nodes > 0).then_some(shards.down == shards.nodes));
-        verdicts
-            .next()
-            .is_some_and(|first| first && verdicts.all(|is_dead| is_dead))
+        verdicts.next().is_some_and(|first| first && verdicts.all(|is_dead| is_dead))
     }
 
     /// Returns the proxies that still use former primaries of these groups.
@@ -133,11 +127,7 @@ impl<'a> ReconcilePass<'a> {
         let Some(group) = state.group(id).filter(|_| !self.seen.readers(replica).is_empty()) else {
             return true;
         };
-        if self
-            .movable_readers(group, &self.seen.sightings(id), replica)
-            .next()
-            .is_none()
-        {
+        if self.movable_readers(group, &self.seen.sightings(id), replica).next().is_none() {
             return true;
         }
         let decided = group.members.get(&replica).and_then(|member| member.reads.as_ref());

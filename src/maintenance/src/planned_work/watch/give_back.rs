@@ -57,11 +57,7 @@ impl PlannedWorkReconciler {
             }
         }
         if !kept.is_empty() {
-            return self.commit(
-                fleet,
-                (host, drain.version),
-                PlannedWorkChange::KeepPrimaries { host, groups: kept },
-            );
+            return self.commit(fleet, (host, drain.version), PlannedWorkChange::KeepPrimaries { host, groups: kept });
         }
         let mut is_in_sync = shards.blockers.is_empty();
         for group in state.groups_on(host).into_iter().filter_map(|id| state.group(id)) {
@@ -81,11 +77,7 @@ impl PlannedWorkReconciler {
         }
         if drain.primaries.is_empty() && is_in_sync {
             let on = Some(drain.version);
-            self.commit(
-                fleet,
-                (host, drain.version),
-                PlannedWorkChange::ForgetDrain { host, on },
-            );
+            self.commit(fleet, (host, drain.version), PlannedWorkChange::ForgetDrain { host, on });
         }
     }
 }

@@ -47,9 +47,7 @@ impl AbortedMoves {
             let is_known = self.counted.get(&group.id).is_some_and(|(at, _)| *at == abort.at);
             if !is_known {
                 let since = self.resumed.get(&group.id).copied().unwrap_or_default();
-                let attempts = state
-                    .history()
-                    .aborted_switchovers(&group.name, since, 2 * MAX_BACKOFF_MS);
+                let attempts = state.history().aborted_switchovers(&group.name, since, 2 * MAX_BACKOFF_MS);
                 self.counted.insert(group.id, (abort.at, attempts));
             }
         }
@@ -70,10 +68,7 @@ impl AbortedMoves {
             FailoverAbortReason::PrimaryBack | FailoverAbortReason::NoGoodReplica => return None,
         };
         let resumed = self.resumed.get(&group.id);
-        let attempts = self
-            .counted
-            .get(&group.id)
-            .map_or(1, |(_, attempts)| (*attempts).max(1));
+        let attempts = self.counted.get(&group.id).map_or(1, |(_, attempts)| (*attempts).max(1));
         let doubled = 1_u64.checked_shl(attempts - 1).unwrap_or(DurationMs::MAX);
         let rest_ms = FIRST_BACKOFF_MS.saturating_mul(doubled).min(MAX_BACKOFF_MS);
         let left_ms = abort.at.0.saturating_add(rest_ms).saturating_sub(times.log.0);

@@ -119,15 +119,9 @@ impl PlannedWorkReconciler {
     /// Adds the next steps of all membership changes. Returns `true` if none is active.
     pub(super) fn poll_members(&mut self, fleet: &mut ReconcilePass<'_>) -> bool {
         let (state, now) = (fleet.state, fleet.now);
-        self.outsiders
-            .seen
-            .retain(|address, _| state.joining_or_left_group(*address).is_some());
-        self.outsiders
-            .copies
-            .retain(|address, _| state.joining_or_left_group(*address).is_some());
-        self.outsiders
-            .visiting
-            .retain(|_, since| now.since(*since) < VISIT_MS_MAX);
+        self.outsiders.seen.retain(|address, _| state.joining_or_left_group(*address).is_some());
+        self.outsiders.copies.retain(|address, _| state.joining_or_left_group(*address).is_some());
+        self.outsiders.visiting.retain(|_, since| now.since(*since) < VISIT_MS_MAX);
         self.outsiders.refused.retain(|_, (_, at)| now.since(*at) < REFUSED_MS);
         self.outsiders.committed.retain(|id| state.membership(*id).is_some());
         self.outsiders.reached.retain(|id| state.membership(*id).is_some());
@@ -221,11 +215,7 @@ impl PlannedWorkReconciler {
             true
         };
         let seen = &fleet.seen.sightings(group.id);
-        let of = MembershipView {
-            group,
-            membership,
-            seen,
-        };
+        let of = MembershipView { group, membership, seen };
         let data = JoinRequirements::of(seen.get(&group.primary)).bytes;
         for address in membership.joining.keys() {
             let known = self.outsiders.seen.get(address);
@@ -264,11 +254,7 @@ impl PlannedWorkReconciler {
         busy: &mut BusyHosts,
         row: &mut MembersRow,
     ) {
-        let MembershipView {
-            group,
-            membership,
-            seen,
-        } = of;
+        let MembershipView { group, membership, seen } = of;
         let Some(joining) = membership.joining.get(&address) else {
             return;
         };
@@ -294,14 +280,12 @@ impl PlannedWorkReconciler {
                 self.commit_members(fleet, group.id, on, MembersChange::Hold { on, why, copying });
             }
             // The source is no longer in sync, so restart the resync from a member that has the data.
-            JoinProgress::Syncing {
-                from,
-                is_running: false,
-            } if out_of_sync(group, seen, from).is_some() => self.begin_copy(fleet, of, address, busy, row),
-            JoinProgress::Syncing {
-                from,
-                is_running: false,
-            } if !self.outsiders.can_begin((group, seen), address, from) => {
+            JoinProgress::Syncing { from, is_running: false } if out_of_sync(group, seen, from).is_some() => {
+                self.begin_copy(fleet, of, address, busy, row)
+            }
+            JoinProgress::Syncing { from, is_running: false }
+                if !self.outsiders.can_begin((group, seen), address, from) =>
+            {
                 let source = seen.get(&from).and_then(|sighting| sighting.last_info.as_ref());
                 let is_old = source.and_then(|source| planner::rdb_incompatibility(&info.release, &source.release));
                 row.waits.push(match is_old {
@@ -366,11 +350,7 @@ impl PlannedWorkReconciler {
     fn begin_copy(
         &mut self,
         fleet: &mut ReconcilePass<'_>,
-        MembershipView {
-            group,
-            membership,
-            seen,
-        }: MembershipView<'_>,
+        MembershipView { group, membership, seen }: MembershipView<'_>,
         address: Address,
         busy: &mut BusyHosts,
         row: &mut MembersRow,
@@ -390,9 +370,7 @@ impl PlannedWorkReconciler {
         // which no node monitors yet.
         let is_up = |address: &Address| seen.get(address).is_some_and(|seen| seen.verdict == Verdict::Up);
         let has_replicas = group.active_durability().is_some_and(|record| record.minimum > 0)
-            && group
-                .replicas()
-                .any(|(address, member)| member.quarantine.is_none() && is_up(address));
+            && group.replicas().any(|(address, member)| member.quarantine.is_none() && is_up(address));
         if sources.is_empty() && has_replicas {
             return row.waits.push("no replica is in sync yet".to_owned());
         }
@@ -432,9 +410,7 @@ impl PlannedWorkReconciler {
             let mut record = Box::new(record.clone());
             record.confirmers.entry(address).or_default();
             let (group, on) = (group.id, group.version);
-            fleet
-                .steps
-                .push(PlannedStep::Commit(Command::Durability { group, on, record }));
+            fleet.steps.push(PlannedStep::Commit(Command::Durability { group, on, record }));
         }
     }
 
@@ -443,11 +419,7 @@ impl PlannedWorkReconciler {
     fn look_at_leaving(
         &mut self,
         fleet: &mut ReconcilePass<'_>,
-        MembershipView {
-            group,
-            membership,
-            seen,
-        }: MembershipView<'_>,
+        MembershipView { group, membership, seen }: MembershipView<'_>,
         ready: &mut Vec<(GroupId, Address)>,
         row: &mut MembersRow,
     ) {
@@ -462,8 +434,7 @@ impl PlannedWorkReconciler {
             let fault = fault.or(is_drained.then_some("is on a drained host".into()))?;
             Some(format!("{address} {fault}"))
         });
-        row.waits
-            .extend(faults.filter(|_| !defects::is_on(Mutation::LeavesTheLastCopy)));
+        row.waits.extend(faults.filter(|_| !defects::is_on(Mutation::LeavesTheLastCopy)));
         if !row.waits.is_empty() {
             return self.refresh(fleet, group.id);
         }
@@ -482,9 +453,7 @@ impl PlannedWorkReconciler {
             && fleet.times.log.0.saturating_sub(switch.at.0) < STILL_LISTED_MS
         {
             let former = switch.from;
-            return row.waits.push(format!(
-                "{former} stays a replica for some seconds, for proxies that poll"
-            ));
+            return row.waits.push(format!("{former} stays a replica for some seconds, for proxies that poll"));
         }
         for address in &membership.leaving {
             if let Some(why) = fleet.lingering_reader(group, seen, *address, &BTreeSet::new()) {
@@ -629,10 +598,7 @@ impl NonMemberTracker {
                 return false;
             };
             let newcomer = join_progress(group, joining, info);
-            matches!(
-                newcomer,
-                JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica | JoinProgress::InSync
-            )
+            matches!(newcomer, JoinProgress::Syncing { .. } | JoinProgress::SyncedFromReplica | JoinProgress::InSync)
         });
         newcomers.map(|(address, _)| *address).collect()
     }
@@ -661,11 +627,7 @@ fn has_more_than_primary(
     let has_more = match state.half_data(group).filter(|_| is_former) {
         Some(data) => data == HalfData::Lost && info.keys > 0,
         // No replication history is recorded, so only the key counts can show that the primary has lost its data.
-        None => MissingKeys {
-            actual: known.keys,
-            expected: info.keys,
-        }
-        .is_most(),
+        None => MissingKeys { actual: known.keys, expected: info.keys }.is_most(),
     };
     let has_more = has_more && joining.copies && !joining.may_discard;
     has_more.then(|| {

@@ -58,12 +58,7 @@ impl FleetObservations for SeenOf<'_> {
 }
 
 fn request(host: IpAddr) -> DrainRequest {
-    DrainRequest {
-        hosts: BTreeSet::from([host]),
-        for_ms: 3_600_000,
-        full_copies: true,
-        ..DrainRequest::default()
-    }
+    DrainRequest { hosts: BTreeSet::from([host]), for_ms: 3_600_000, full_copies: true, ..DrainRequest::default() }
 }
 
 impl Drained {
@@ -77,20 +72,12 @@ impl Drained {
             now: 10_000,
         };
         let name = group().name;
-        drained.apply(Command::Monitor {
-            name,
-            primary: HERE,
-            host: None,
-            quorum: 1,
-            settings: Vec::new(),
-        });
+        drained.apply(Command::Monitor { name, primary: HERE, host: None, quorum: 1, settings: Vec::new() });
         let known = drained.group();
         let members = BTreeMap::from([(HERE, member("a")), (THERE, member("b"))]);
         let (group, on) = (known.id, known.version);
         drained.apply(Command::Learn { group, on, members });
-        drained.apply(Command::Planned {
-            change: PlannedWorkChange::Switch(PlannedWorkMode::On),
-        });
+        drained.apply(Command::Planned { change: PlannedWorkChange::Switch(PlannedWorkMode::On) });
         drained.sees(HERE, "a", THERE, "b");
         drained
     }
@@ -107,10 +94,7 @@ impl Drained {
 
     fn sees(&mut self, primary: Address, its: &str, replica: Address, other: &str) {
         let mut leads = healthy_info(its, Role::Primary);
-        leads.replicas = vec![ReplicaLine {
-            address: replica,
-            offset: 100,
-        }];
+        leads.replicas = vec![ReplicaLine { address: replica, offset: 100 }];
         let mut follows = healthy_info(other, Role::Replica);
         follows.primary = Some(primary);
         self.seen = BTreeMap::from([(primary, self.up(leads)), (replica, self.up(follows))]);
@@ -130,9 +114,7 @@ impl Drained {
         let (plan, new) = self.check(HERE.ip);
         assert_eq!(plan.refused, []);
         assert_eq!((plan.primaries, plan.moves, plan.one_copy), (1, 1, 1));
-        self.apply(Command::Planned {
-            change: PlannedWorkChange::Drain(Box::new(new)),
-        });
+        self.apply(Command::Planned { change: PlannedWorkChange::Drain(Box::new(new)) });
     }
 
     fn look(&mut self) -> Vec<PlannedStep> {
@@ -154,11 +136,7 @@ impl Drained {
     /// The primary moves, as the leader would have it.
     fn moves(&mut self, to: Address, run_id: &str) {
         let (group, from) = (self.group(), self.group().primary);
-        let moves = PlannedStep::Move {
-            group: group.id,
-            to,
-            write_loss: false,
-        };
+        let moves = PlannedStep::Move { group: group.id, to, write_loss: false };
         assert_eq!(self.look(), [moves]);
         let run_id = RunId::new(run_id);
         let open = Command::OpenFailover {
@@ -175,26 +153,12 @@ impl Drained {
         self.apply(open);
         assert_eq!(self.look(), [], "one move at a time");
         let on = self.group().version;
-        let proof = SwitchProof {
-            run_id,
-            lineage: None,
-            fork: None,
-        };
+        let proof = SwitchProof { run_id, lineage: None, fork: None };
         let (group, epoch) = (group.id, self.group().epoch);
-        self.apply(Command::CompletePromotion {
-            group,
-            on,
-            epoch,
-            proof,
-        });
+        self.apply(Command::CompletePromotion { group, on, epoch, proof });
         let on = self.group().version;
         let timed_out = false;
-        self.apply(Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out,
-        });
+        self.apply(Command::EndFailover { group, on, epoch, timed_out });
         assert_eq!((from == HERE, to == HERE), (to == THERE, from == THERE));
     }
 
@@ -202,11 +166,7 @@ impl Drained {
     fn fails(&mut self) {
         let known = self.group();
         let (group, on) = (known.id, known.version);
-        let step = PlannedStep::Move {
-            group,
-            to: THERE,
-            write_loss: false,
-        };
+        let step = PlannedStep::Move { group, to: THERE, write_loss: false };
         assert_eq!(self.look(), [step], "{:?}", self.watch.rows);
         self.apply(Command::OpenFailover {
             group,
@@ -221,12 +181,7 @@ impl Drained {
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
         let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
-        self.apply(Command::AbortFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        });
+        self.apply(Command::AbortFailover { group, on, epoch, fault });
     }
 
     fn passes(&mut self, ms: u64) {
@@ -275,10 +230,7 @@ fn a_move_that_keeps_failing_rests_longer_each_time_under_any_leader_until_it_is
         waits.extend(drained.watch.rows[0].waits.clone());
         drained.passes(1);
     }
-    assert_eq!(
-        waits[1],
-        "g: the last switchover was aborted (a client blocks it) and will be retried"
-    );
+    assert_eq!(waits[1], "g: the last switchover was aborted (a client blocks it) and will be retried");
     let held = "g: 3 switchovers were aborted (a client blocks it); on hold until 00:03 UTC. To retry now: cfgserver maintenance resume g";
     assert_eq!(waits[2], held);
     for _ in 0..6 {
@@ -311,23 +263,12 @@ fn a_primary_that_moves_while_the_drain_is_ended_comes_back() {
         gap_ms: None,
     });
     let (host, on) = (HERE.ip, None);
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::EndDrain { host, on },
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::EndDrain { host, on } });
     assert_eq!(drained.look(), [], "its primary is not yet where it will be");
     let moving = drained.group();
     let (group, on, epoch) = (moving.id, moving.version, moving.epoch);
-    let proof = SwitchProof {
-        run_id,
-        lineage: None,
-        fork: None,
-    };
-    drained.apply(Command::CompletePromotion {
-        group,
-        on,
-        epoch,
-        proof,
-    });
+    let proof = SwitchProof { run_id, lineage: None, fork: None };
+    drained.apply(Command::CompletePromotion { group, on, epoch, proof });
     assert!(drained.host().unwrap().primaries.contains_key(&group));
 }
 
@@ -353,9 +294,7 @@ fn a_proxy_that_does_not_follow_holds_the_next_step_unless_it_is_ignored() {
         ignored_proxies: change.ignored_proxies.clone(),
         copies: BTreeMap::from([(drained.group().id, BTreeSet::from([THERE]))]),
     };
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::Drain(Box::new(new)),
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::Drain(Box::new(new)) });
     assert!(matches!(drained.look().as_slice(), [PlannedStep::Move { .. }]));
 }
 
@@ -364,12 +303,7 @@ fn a_primary_is_never_given_back_to_a_newer_redis() {
     let mut drained = Drained::new();
     drained.begin();
     drained.moves(THERE, "b");
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::EndDrain {
-            host: HERE.ip,
-            on: None,
-        },
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::EndDrain { host: HERE.ip, on: None } });
     drained.sees(THERE, "b", HERE, "a");
     let mut newer = healthy_info("a", Role::Replica);
     (newer.release, newer.primary) = (ServerRelease::redis("7.2.4"), Some(THERE));
@@ -387,9 +321,7 @@ fn what_only_the_upgrade_cures_does_not_hold_its_host() {
     let mut drained = Drained::new();
     let host = THERE.ip;
     let (_, new) = drained.check(host);
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::Drain(Box::new(new)),
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::Drain(Box::new(new)) });
     let mut sees = |release: &str| {
         let mut old = healthy_info("b", Role::Replica);
         (old.primary, old.primary_link_up, old.release) = (Some(HERE), false, ServerRelease::redis(release));
@@ -402,10 +334,7 @@ fn what_only_the_upgrade_cures_does_not_hold_its_host() {
     assert_eq!(sees("7.0.2"), [format!("{THERE}: its link to the primary is down")]);
     assert_eq!(sees("6.2.14"), [""; 0]);
     drained.commits();
-    assert!(matches!(
-        drained.state.drain(host).unwrap().stage,
-        DrainStage::Ready { .. }
-    ));
+    assert!(matches!(drained.state.drain(host).unwrap().stage, DrainStage::Ready { .. }));
 }
 
 /// The user of the nodes may not use CONFIG GET.
@@ -423,11 +352,7 @@ fn a_minimum_of_replicas_that_cannot_be_read_speaks_against_a_drain() {
     let minimum = |good: u8| format!("connected_slaves:1\r\nmin_slaves_good_slaves:{good}\r\n");
     assert_eq!(refused(THERE, &minimum(1)), [DrainBlockerKind::UnreadSettings]);
     assert_eq!(refused(THERE, &minimum(0)), [], "no replica counts now");
-    assert_eq!(
-        refused(HERE, &minimum(0)),
-        [DrainBlockerKind::UnreadSettings],
-        "the next primary"
-    );
+    assert_eq!(refused(HERE, &minimum(0)), [DrainBlockerKind::UnreadSettings], "the next primary");
 }
 
 #[test]
@@ -441,10 +366,7 @@ fn two_drains_never_take_both_copies() {
     let command = Command::Planned { change };
     let at = Timestamp(drained.now);
     let applied = apply(&mut drained.state, &Entry::new(command, at));
-    assert!(
-        matches!(applied.outcome, CommandOutcome::Rejected(_)),
-        "both were checked at the same time"
-    );
+    assert!(matches!(applied.outcome, CommandOutcome::Rejected(_)), "both were checked at the same time");
 }
 
 #[test]
@@ -467,9 +389,7 @@ fn an_instance_on_a_drained_host_takes_over_only_if_there_is_no_other() {
     };
     assert_eq!(best(&drained), Some(THERE), "the smallest run id");
     let (_, new) = drained.check(THERE.ip);
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::Drain(Box::new(new)),
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::Drain(Box::new(new)) });
     assert_eq!(best(&drained), Some(third));
     drained.seen.remove(&third);
     assert_eq!(best(&drained), Some(THERE));

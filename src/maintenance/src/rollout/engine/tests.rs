@@ -45,12 +45,7 @@ impl Sightings for Seen<'_> {
             verdict,
             last_info: Some(Arc::new(info)),
             last_info_at: Some(since),
-            write_refusals: Vec::from_iter(
-                self.0
-                    .full
-                    .get(&address)
-                    .map(|_| WriteRefusal::Connections { limit: 13 }),
-            ),
+            write_refusals: Vec::from_iter(self.0.full.get(&address).map(|_| WriteRefusal::Connections { limit: 13 })),
             ..Sighting::default()
         })
     }
@@ -87,10 +82,7 @@ impl Fleet {
                 members: BTreeMap::from([(at(number, 2), replica)]),
             });
         }
-        let change = Box::new(FleetChange {
-            rollout: Some(wanted),
-            ..FleetChange::default()
-        });
+        let change = Box::new(FleetChange { rollout: Some(wanted), ..FleetChange::default() });
         fleet.apply(Command::ApplyFleet { change });
         fleet
     }
@@ -158,8 +150,7 @@ impl Fleet {
                         }
                         let changed = self.change(address);
                         let ends = matches!(changed, SettingsUpdateResult::Refused(_));
-                        self.engine
-                            .on_update_result(&group, address, changed, Instant(self.now));
+                        self.engine.on_update_result(&group, address, changed, Instant(self.now));
                         if ends {
                             break;
                         }
@@ -191,21 +182,14 @@ fn one_group_comes_first_and_its_primary_last() {
     assert_eq!(fleet.changed, [at(0, 2), at(0, 1)]);
     let before = fleet.now;
     assert_eq!(fleet.run(), RolloutStage::Done);
-    assert!(
-        fleet.now >= before + SETTLE_MS,
-        "the first group was looked at after its change"
-    );
+    assert!(fleet.now >= before + SETTLE_MS, "the first group was looked at after its change");
     assert_eq!(fleet.changed.len(), 2 * usize::from(GROUPS));
 }
 
 #[test]
 fn the_others_wait_while_the_first_group_is_tried() {
     let soak_ms = 600_000;
-    let mut fleet = Fleet::new(RolloutOptions {
-        soak_ms,
-        only: Vec::new(),
-        ..RolloutOptions::default()
-    });
+    let mut fleet = Fleet::new(RolloutOptions { soak_ms, only: Vec::new(), ..RolloutOptions::default() });
     let begun = fleet.now;
     while fleet.changed.len() <= 2 {
         assert!(fleet.step());
@@ -216,29 +200,20 @@ fn the_others_wait_while_the_first_group_is_tried() {
 
 #[test]
 fn it_stops_when_the_canary_begins_to_refuse_clients_in_its_soak() {
-    let mut fleet = Fleet::new(RolloutOptions {
-        soak_ms: 600_000,
-        ..RolloutOptions::default()
-    });
+    let mut fleet = Fleet::new(RolloutOptions { soak_ms: 600_000, ..RolloutOptions::default() });
     while !matches!(fleet.state.rollout().unwrap().stage, RolloutStage::Soaking { .. }) {
         assert!(fleet.step());
     }
     fleet.full.insert(at(0, 1));
     let stage = fleet.run();
-    assert!(
-        matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(0, 1)),
-        "{stage:?}"
-    );
+    assert!(matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(0, 1)), "{stage:?}");
     assert_eq!(fleet.changed.len(), 2);
 }
 
 /// The rollout may be what cures them.
 #[test]
 fn primaries_that_refused_clients_before_are_no_reason_to_stop() {
-    let mut fleet = Fleet::new(RolloutOptions {
-        soak_ms: 2_000,
-        ..RolloutOptions::default()
-    });
+    let mut fleet = Fleet::new(RolloutOptions { soak_ms: 2_000, ..RolloutOptions::default() });
     fleet.full.extend((0..GROUPS).map(|group| at(group, 1)));
     assert_eq!(fleet.run(), RolloutStage::Done);
     assert_eq!(fleet.changed.len(), 2 * usize::from(GROUPS));
@@ -248,9 +223,7 @@ fn primaries_that_refused_clients_before_are_no_reason_to_stop() {
 fn it_stops_at_the_first_instance_that_refuses() {
     let mut fleet = Fleet::new(RolloutOptions::default());
     fleet.refusing.insert(at(0, 1));
-    let RolloutStage::Stopped { instance, reason, .. } = fleet.run() else {
-        panic!("not stopped")
-    };
+    let RolloutStage::Stopped { instance, reason, .. } = fleet.run() else { panic!("not stopped") };
     assert_eq!((instance, &*reason), (at(0, 1), "refused: ERR no"));
     assert_eq!(fleet.changed, [at(0, 2)]);
 }
@@ -261,10 +234,7 @@ fn it_stops_when_an_instance_is_not_well_after_its_change() {
         let mut fleet = Fleet::new(RolloutOptions::default());
         fleet.fragile.insert(at(number, 2));
         let stage = fleet.run();
-        assert!(
-            matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(number, 2)),
-            "{stage:?}"
-        );
+        assert!(matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(number, 2)), "{stage:?}");
         assert!(fleet.changed.len() <= most, "{}", fleet.changed.len());
     }
 }
@@ -316,10 +286,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
         fault: cfgserver_model::FailoverAbortReason::PrimaryBack,
     });
     let stage = fleet.run();
-    assert!(
-        matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(5, 1)),
-        "{stage:?}"
-    );
+    assert!(matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(5, 1)), "{stage:?}");
 }
 
 #[test]
@@ -339,10 +306,7 @@ fn a_new_group_waits_until_its_replicas_have_their_first_copy() {
     let mut fleet = Fleet::new(RolloutOptions::default());
     let learn = |fleet: &mut Fleet, joining| {
         let group = fleet.state.group_named(name(0).as_str()).unwrap().clone();
-        let member = Member {
-            joining,
-            ..member("0b")
-        };
+        let member = Member { joining, ..member("0b") };
         let members = BTreeMap::from([(at(0, 2), member)]);
         let (group, on) = (group.id, group.version);
         fleet.apply(Command::Learn { group, on, members });
@@ -362,11 +326,7 @@ fn a_new_group_waits_until_its_replicas_have_their_first_copy() {
 fn a_new_leader_goes_on_and_changes_nothing_twice() {
     for steps in 0..60 {
         let soak_ms = 2_000;
-        let mut fleet = Fleet::new(RolloutOptions {
-            soak_ms,
-            only: Vec::new(),
-            ..RolloutOptions::default()
-        });
+        let mut fleet = Fleet::new(RolloutOptions { soak_ms, only: Vec::new(), ..RolloutOptions::default() });
         for _ in 0..steps {
             fleet.step();
         }
@@ -381,18 +341,13 @@ fn a_new_leader_goes_on_and_changes_nothing_twice() {
 }
 
 fn group_of(address: Address) -> u8 {
-    (0..GROUPS)
-        .find(|group| [at(*group, 1), at(*group, 2)].contains(&address))
-        .unwrap()
+    (0..GROUPS).find(|group| [at(*group, 1), at(*group, 2)].contains(&address)).unwrap()
 }
 
 #[test]
 fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
     let mut fleet = Fleet::new(RolloutOptions::default());
-    fleet.apply(Command::Set {
-        name: name(0),
-        settings: vec![Setting::Mode(GroupMode::Observe)],
-    });
+    fleet.apply(Command::Set { name: name(0), settings: vec![Setting::Mode(GroupMode::Observe)] });
     let failing = fleet.state.group_named("g01").unwrap().clone();
     fleet.apply(Command::OpenFailover {
         group: failing.id,
@@ -426,25 +381,15 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
     assert!(!fleet.changed.iter().any(|address| group_of(*address) == 0));
     let report = fleet.look(SettingsReport::new);
     assert_eq!((report.instances, report.as_wanted), (80, 78));
-    assert_eq!(
-        report.settings[0].examples[0],
-        format!("{} (g00) has 0 instead of 5", at(0, 2))
-    );
-    let left: Vec<_> = report
-        .left_alone
-        .iter()
-        .map(|left| (left.reason.as_str(), left.instances))
-        .collect();
+    assert_eq!(report.settings[0].examples[0], format!("{} (g00) has 0 instead of 5", at(0, 2)));
+    let left: Vec<_> = report.left_alone.iter().map(|left| (left.reason.as_str(), left.instances)).collect();
     assert_eq!(left, [("observe mode", 2)]);
 }
 
 #[test]
 fn only_the_groups_that_are_meant_are_changed() {
-    let mut fleet = Fleet::new(RolloutOptions {
-        soak_ms: 0,
-        only: vec!["g07".to_owned()],
-        ..RolloutOptions::default()
-    });
+    let mut fleet =
+        Fleet::new(RolloutOptions { soak_ms: 0, only: vec!["g07".to_owned()], ..RolloutOptions::default() });
     assert_eq!(fleet.run(), RolloutStage::Done);
     assert_eq!(fleet.changed, [at(7, 2), at(7, 1)]);
 }
@@ -457,9 +402,7 @@ fn instances_that_cannot_save_their_settings_are_noted() {
         assert!(fleet.step());
     }
     let read_only = SettingsUpdateResult::Set(Err("ERR Rewriting config file: Read-only file system".to_owned()));
-    fleet
-        .engine
-        .on_update_result(&group, at(0, 1), read_only, Instant(fleet.now));
+    fleet.engine.on_update_result(&group, at(0, 1), read_only, Instant(fleet.now));
     assert_eq!(fleet.run(), RolloutStage::Done);
     assert_eq!(fleet.state.rollout().unwrap().unsaved, BTreeSet::from([at(0, 1)]));
 }
@@ -471,10 +414,8 @@ fn a_new_policy_comes_before_a_new_maxmemory() {
         (text("maxmemory"), text("1073741824")),
         (text("maxmemory-policy"), text("noeviction")),
     ]);
-    let replies = vec![
-        Ok(vec![(text("maxmemory"), text("0"))]),
-        Ok(vec![(text("maxmemory-policy"), text("allkeys-lru"))]),
-    ];
+    let replies =
+        vec![Ok(vec![(text("maxmemory"), text("0"))]), Ok(vec![(text("maxmemory-policy"), text("allkeys-lru"))])];
     let differences = ObservedSettings::read(&wanted, replies).differences(&wanted);
     let names: Vec<&str> = differences.iter().map(|one| one.setting.name).collect();
     assert_eq!(names, ["maxmemory-policy", "maxmemory"]);

@@ -7,11 +7,7 @@ use crate::access::{AclRequest, CommandSpec, DenialReason, PermissiveVocabulary,
 
 fn rules(line: &str) -> Vec<AclRule> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    merge_selectors(&words)
-        .unwrap()
-        .iter()
-        .map(|word| AclRule::new(word).unwrap())
-        .collect()
+    merge_selectors(&words).unwrap().iter().map(|word| AclRule::new(word).unwrap()).collect()
 }
 
 fn made(line: &str) -> Result<User, SetUserError> {
@@ -34,39 +30,20 @@ fn a_user_is_described_by_the_rules_that_make_it() {
         ("ON AllKeys AllChannels AllCommands", "on ~* &* +@all"),
         ("~a %R~b %rw~c %W~b", "off ~a ~b ~c resetchannels -@all"),
         ("&a &b &a", "off resetchannels &a &b -@all"),
-        (
-            "+@all -sentinel|set -sentinel|SET",
-            "off resetchannels +@all -sentinel|set",
-        ),
-        (
-            "+sentinel|master -sentinel +ping",
-            "off resetchannels -@all -sentinel +ping",
-        ),
-        (
-            "+sentinel +sentinel|set",
-            "off resetchannels -@all +sentinel +sentinel|set",
-        ),
+        ("+@all -sentinel|set -sentinel|SET", "off resetchannels +@all -sentinel|set"),
+        ("+sentinel|master -sentinel +ping", "off resetchannels -@all -sentinel +ping"),
+        ("+sentinel +sentinel|set", "off resetchannels -@all +sentinel +sentinel|set"),
         ("+masters +master", "off resetchannels -@all +masters +master"),
         (
             "( +ping ) (~a &b +@read)",
             "off resetchannels -@all (resetchannels -@all +ping) (~a resetchannels &b -@all +@read)",
         ),
-        (
-            "on nopass +@all (+ping) reset",
-            "off sanitize-payload resetchannels -@all",
-        ),
-        (
-            "(+ping) clearselectors skip-sanitize-payload",
-            "off skip-sanitize-payload resetchannels -@all",
-        ),
+        ("on nopass +@all (+ping) reset", "off sanitize-payload resetchannels -@all"),
+        ("(+ping) clearselectors skip-sanitize-payload", "off skip-sanitize-payload resetchannels -@all"),
     ] {
         let user = user(line);
         assert_eq!(user.to_string(), shown, "{line}");
-        assert_eq!(
-            self::user(shown).to_string(),
-            shown,
-            "the description makes another user"
-        );
+        assert_eq!(self::user(shown).to_string(), shown, "the description makes another user");
     }
 }
 
@@ -76,22 +53,10 @@ fn wrong_rules_are_refused_with_redis_s_reasons_and_without_passwords() {
         ("nonsense", "'nonsense': Syntax error"),
         ("%X~a", "'%X~a': Syntax error"),
         ("+a|", "'+a|': Syntax error"),
-        (
-            "+a|b|c",
-            "'+a|b|c': Allowing first-arg of a subcommand is not supported",
-        ),
-        (
-            "~* ~a",
-            "'~a': Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid",
-        ),
-        (
-            "&* &a",
-            "'&a': Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid",
-        ),
-        (
-            "<hush",
-            "'******': The password you are trying to remove from the user does not exist",
-        ),
+        ("+a|b|c", "'+a|b|c': Allowing first-arg of a subcommand is not supported"),
+        ("~* ~a", "'~a': Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid"),
+        ("&* &a", "'&a': Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid"),
+        ("<hush", "'******': The password you are trying to remove from the user does not exist"),
         ("#hush", "'******': The password hash must be exactly 64 characters"),
         ("on (+ping nonsense)", "'(+ping nonsense)': Syntax error"),
     ] {
@@ -114,10 +79,7 @@ fn passwords_are_added_removed_and_accepted() {
 
 /// Whether the user may send a command of these categories.
 fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Result<(), (DenialReason, usize)> {
-    let words: Vec<Bytes> = words
-        .split_whitespace()
-        .map(|word| Bytes::from(word.to_owned()))
-        .collect();
+    let words: Vec<Bytes> = words.split_whitespace().map(|word| Bytes::from(word.to_owned())).collect();
     let (channels, patterns): (&[Bytes], &[Bytes]) = match name {
         "subscribe" => (&words, &[]),
         "psubscribe" => (&[], &words),
@@ -189,22 +151,14 @@ fn rules_and_users_are_bounded() {
     let long = "~".to_owned() + &"x".repeat(USER_BYTES_MAX / 2);
     let name = UserName::new("joe").unwrap();
     let mut users = Users::default();
-    let half = users
-        .preview_rules(&name, &rules(&long), &PermissiveVocabulary)
-        .unwrap();
+    let half = users.preview_rules(&name, &rules(&long), &PermissiveVocabulary).unwrap();
     users.put(name.clone(), half);
     let more = rules(&(long + "y"));
-    assert_eq!(
-        users.preview_rules(&name, &more, &PermissiveVocabulary),
-        Err(SetUserError::TooLong)
-    );
+    assert_eq!(users.preview_rules(&name, &more, &PermissiveVocabulary), Err(SetUserError::TooLong));
     for number in 1..USERS_MAX {
         users.put(UserName::new(number.to_string()).unwrap(), User::default());
     }
     let new = UserName::new("new").unwrap();
-    assert_eq!(
-        users.preview_rules(&new, &[], &PermissiveVocabulary),
-        Err(SetUserError::TooMany)
-    );
+    assert_eq!(users.preview_rules(&new, &[], &PermissiveVocabulary), Err(SetUserError::TooMany));
     assert!(users.preview_rules(&name, &[], &PermissiveVocabulary).is_ok());
 }

@@ -120,10 +120,7 @@ fn one_unreadable_line_spoils_the_view() {
     assert_eq!(parse_cluster_nodes(""), Err(ClusterNodesError::Myself));
     assert_eq!(parse_cluster_nodes(&OWN.repeat(2)), Err(ClusterNodesError::Myself));
     let many = (0..1_000).map(|id| format!("{id:040} :0@0 master - 0 0 0 connected\n"));
-    assert_eq!(
-        parse_cluster_nodes(&String::from_iter(many)),
-        Err(ClusterNodesError::TooMany)
-    );
+    assert_eq!(parse_cluster_nodes(&String::from_iter(many)), Err(ClusterNodesError::TooMany));
 }
 
 #[test]
@@ -147,18 +144,8 @@ fn cluster_info_is_read_without_its_counters() {
 #[test]
 fn settings_are_read_by_their_old_and_new_names() {
     for word in ["slave", "replica"] {
-        let (factor, never) = (
-            format!("cluster-{word}-validity-factor"),
-            format!("cluster-{word}-no-failover"),
-        );
-        let reply = Reply::Array(Reply::bulks([
-            "cluster-node-timeout",
-            "2000",
-            &factor,
-            "0",
-            &never,
-            "yes",
-        ]));
+        let (factor, never) = (format!("cluster-{word}-validity-factor"), format!("cluster-{word}-no-failover"));
+        let reply = Reply::Array(Reply::bulks(["cluster-node-timeout", "2000", &factor, "0", &never, "yes"]));
         let expected = ClusterSettings {
             node_timeout_ms: Some(2_000),
             validity_factor: Some(0),
@@ -167,19 +154,13 @@ fn settings_are_read_by_their_old_and_new_names() {
         };
         assert_eq!(parse_cluster_settings(&[reply]), expected);
     }
-    assert_eq!(
-        parse_cluster_settings(&[Reply::error("NOPERM")]),
-        ClusterSettings::default()
-    );
+    assert_eq!(parse_cluster_settings(&[Reply::error("NOPERM")]), ClusterSettings::default());
 }
 
 #[test]
 fn connections_are_never_taken_for_older_than_they_are() {
     for (text, expected) in [
-        (
-            "id=7 name= age=12 idle=0 flags=S\nid=9 name= age=3 idle=0 flags=S\n",
-            Some((2_000, 11_000)),
-        ),
+        ("id=7 name= age=12 idle=0 flags=S\nid=9 name= age=3 idle=0 flags=S\n", Some((2_000, 11_000))),
         ("id=7 name=age=99 age=0 flags=S\n", Some((0, 0))),
         ("", None),
     ] {
@@ -191,13 +172,7 @@ fn connections_are_never_taken_for_older_than_they_are() {
 fn an_announced_host_name_is_kept_and_a_missing_address_is_none() {
     let place =
         |word| super::read_place(word).map(|(address, name, _)| (address.is_some(), name.map(|name| name.to_string())));
-    assert_eq!(
-        place("redis-1.carts:7001@17001"),
-        Some((false, Some("redis-1.carts:7001".to_owned())))
-    );
+    assert_eq!(place("redis-1.carts:7001@17001"), Some((false, Some("redis-1.carts:7001".to_owned()))));
     assert_eq!(place("10.0.0.1:7001@17001,redis-1"), Some((true, None)));
-    assert_eq!(
-        [":0@0", ":7001@17001"].map(place),
-        [Some((false, None)), Some((false, None))]
-    );
+    assert_eq!([":0@0", ":7001@17001"].map(place), [Some((false, None)), Some((false, None))]);
 }

@@ -21,27 +21,14 @@ fn a_primary_with_replicas_is_read() {
          master_repl_offset:1414\ndb0:keys=5,expires=0,avg_ttl=0\ndb11:keys=2,expires=2,avg_ttl=9\n",
     );
     assert_eq!(facts.run_id.as_str(), ID);
-    assert_eq!(
-        (facts.release.version(), facts.role, facts.uptime_s),
-        ("7.0.15", Role::Primary, 77)
-    );
+    assert_eq!((facts.release.version(), facts.role, facts.uptime_s), ("7.0.15", Role::Primary, 77));
     assert_eq!((facts.primary_offset, facts.keys, facts.loading), (1_414, 7, false));
     let lineage = facts.lineage.unwrap();
-    assert_eq!(
-        (lineage.replid.as_ref(), lineage.replid2),
-        ("a".repeat(40).as_str(), None)
-    );
-    let replicas: Vec<_> = facts
-        .replicas
-        .iter()
-        .map(|line| (line.address.to_string(), line.offset))
-        .collect();
+    assert_eq!((lineage.replid.as_ref(), lineage.replid2), ("a".repeat(40).as_str(), None));
+    let replicas: Vec<_> = facts.replicas.iter().map(|line| (line.address.to_string(), line.offset)).collect();
     let expected = [("10.0.0.2:6379".to_owned(), 1_400), ("[fd00::3]:6380".to_owned(), 0)];
     assert_eq!(replicas, expected);
-    assert_eq!(
-        (facts.primary, facts.primary_host.as_str(), facts.primary_port),
-        (None, "", 0)
-    );
+    assert_eq!((facts.primary, facts.primary_host.as_str(), facts.primary_port), (None, "", 0));
     assert_eq!(facts.primary_link_down_ms, Some(0));
 }
 
@@ -54,14 +41,8 @@ fn a_replica_is_read() {
     );
     assert_eq!(facts.role, Role::Replica);
     assert_eq!(facts.primary, Some("10.0.0.1:6379".parse().unwrap()));
-    assert_eq!(
-        (facts.primary_link_up, facts.primary_link_down_ms),
-        (false, Some(12_000))
-    );
-    assert_eq!(
-        (facts.sync_in_progress, facts.loading, facts.announced),
-        (true, true, false)
-    );
+    assert_eq!((facts.primary_link_up, facts.primary_link_down_ms), (false, Some(12_000)));
+    assert_eq!((facts.sync_in_progress, facts.loading, facts.announced), (true, true, false));
     assert_eq!((facts.replica_offset, facts.priority), (99, Some(0)));
     assert_eq!(facts.lineage, None, "a second replication id alone is none");
 }
@@ -73,27 +54,14 @@ fn how_much_of_a_copy_is_there_depends_on_the_version_and_the_source() {
     assert_eq!(copied(prepares), FullSyncProgress::Nothing);
     let part = copied("master_sync_total_bytes:800\nmaster_sync_read_bytes:200\nmaster_sync_left_bytes:600\n");
     assert_eq!(part, FullSyncProgress::Part { read: 200, total: 800 });
-    assert_eq!(
-        part.estimate_transferred(4_000),
-        1_000,
-        "a copy is smaller than the data in memory"
-    );
+    assert_eq!(part.estimate_transferred(4_000), 1_000, "a copy is smaller than the data in memory");
     let diskless = copied("master_sync_total_bytes:0\nmaster_sync_read_bytes:200\nmaster_sync_left_bytes:-200\n");
-    assert_eq!(
-        (diskless, diskless.estimate_transferred(100)),
-        (FullSyncProgress::Read(200), 100)
-    );
+    assert_eq!((diskless, diskless.estimate_transferred(100)), (FullSyncProgress::Read(200), 100));
     let before_6_2 = copied("master_sync_left_bytes:600\nmaster_sync_last_io_seconds_ago:0\n");
-    assert_eq!(
-        (before_6_2, before_6_2.estimate_transferred(4_000)),
-        (FullSyncProgress::AllBut(600), 3_400)
-    );
+    assert_eq!((before_6_2, before_6_2.estimate_transferred(4_000)), (FullSyncProgress::AllBut(600), 3_400));
     let loads = info("role:slave\nloading:1\nloading_loaded_perc:62.50\n");
     assert_eq!(loads.loaded_percent, Some(62));
-    assert_eq!(
-        info("role:slave\nloading:0\nloading_loaded_perc:100.00\n").loaded_percent,
-        None
-    );
+    assert_eq!(info("role:slave\nloading:0\nloading_loaded_perc:100.00\n").loaded_percent, None);
 }
 
 #[test]
@@ -118,11 +86,7 @@ fn what_a_process_had_at_its_start_depends_on_the_version() {
 
 #[test]
 fn the_base_size_shows_whether_an_append_only_file_was_loaded() {
-    let aof = |lines: &str| {
-        parse_info(format!("run_id:a\nrole:master\n{lines}").as_bytes())
-            .unwrap()
-            .aof
-    };
+    let aof = |lines: &str| parse_info(format!("run_id:a\nrole:master\n{lines}").as_bytes()).unwrap().aof;
     assert_eq!(aof("aof_enabled:0\n"), AofState::Off);
     assert_eq!(aof("aof_enabled:1\naof_base_size:0\n"), AofState::Created);
     assert_eq!(aof("aof_enabled:1\naof_base_size:89\n"), AofState::InUse);
@@ -153,10 +117,7 @@ fn what_would_refuse_writes_is_read_of_replicas_too() {
     let well = "rdb_last_bgsave_status:ok\naof_last_write_status:ok\n";
     assert_eq!(read(well), (false, false, false));
     assert_eq!(read("rdb_last_bgsave_status:err\n"), (true, false, false));
-    assert_eq!(
-        read("aof_enabled:0\naof_last_write_status:err\n"),
-        (false, false, false)
-    );
+    assert_eq!(read("aof_enabled:0\naof_last_write_status:err\n"), (false, false, false));
     assert_eq!(read("aof_enabled:1\naof_last_write_status:err\n"), (false, true, false));
     assert_eq!(read("min_slaves_good_slaves:0\n"), (false, false, true));
 }
@@ -164,14 +125,8 @@ fn what_would_refuse_writes_is_read_of_replicas_too() {
 #[test]
 fn a_missing_field_has_its_default() {
     let facts = info("role:slave\n");
-    assert_eq!(
-        (facts.priority, facts.announced, facts.keys, facts.replica_offset),
-        (None, true, 0, 0)
-    );
-    assert_eq!(
-        (facts.lineage, facts.release.version(), facts.primary),
-        (None, "", None)
-    );
+    assert_eq!((facts.priority, facts.announced, facts.keys, facts.replica_offset), (None, true, 0, 0));
+    assert_eq!((facts.lineage, facts.release.version(), facts.primary), (None, "", None));
 }
 
 #[test]
@@ -209,11 +164,7 @@ fn an_active_replica_is_a_replica_unless_it_is_on_record_as_the_primary() {
     assert_eq!(facts.lineage, None, "its replication id is its own, whatever it copies");
     assert_eq!(facts.as_recorded_primary().role, Role::Primary);
     let replica = info("role:slave\n");
-    assert_eq!(
-        replica.as_recorded_primary().role,
-        Role::Replica,
-        "it was made a replica"
-    );
+    assert_eq!(replica.as_recorded_primary().role, Role::Replica, "it was made a replica");
 }
 
 #[test]
@@ -236,11 +187,7 @@ fn unreadable_replica_lines_are_skipped() {
          slavex1:ip=10.0.0.2,port=1\nslave_priority:7\n",
     );
     assert_eq!(facts.replicas, []);
-    let named: Vec<_> = facts
-        .named_replicas
-        .iter()
-        .map(|line| (line.host.as_str(), line.port))
-        .collect();
+    let named: Vec<_> = facts.named_replicas.iter().map(|line| (line.host.as_str(), line.port)).collect();
     assert_eq!(named, [("redis-2.example", 6379)]);
     assert_eq!(facts.priority, Some(7));
 }
@@ -249,10 +196,7 @@ fn unreadable_replica_lines_are_skipped() {
 fn a_primary_by_name_has_a_host_and_no_address() {
     let facts = info("role:slave\nmaster_host:redis-1.example\nmaster_port:6379\n");
     assert_eq!(facts.primary, None);
-    assert_eq!(
-        (facts.primary_host.as_str(), facts.primary_port),
-        ("redis-1.example", 6379)
-    );
+    assert_eq!((facts.primary_host.as_str(), facts.primary_port), ("redis-1.example", 6379));
 }
 
 #[test]
@@ -261,10 +205,7 @@ fn unreadable_numbers_count_as_missing() {
         "role:master\nmaster_repl_offset:-5\nslave_priority:many\nuptime_in_seconds:99999999999999999999\n\
          db0:keys=18446744073709551615,expires=0\ndb1:keys=9\ndbx:keys=1\n",
     );
-    assert_eq!(
-        (facts.primary_offset, facts.priority, facts.uptime_s, facts.keys),
-        (0, None, 0, u64::MAX)
-    );
+    assert_eq!((facts.primary_offset, facts.priority, facts.uptime_s, facts.keys), (0, None, 0, u64::MAX));
 }
 
 #[test]
@@ -283,9 +224,7 @@ fn a_long_list_of_replicas_is_cut_at_the_limit() {
     let mut text = format!("run_id:{ID}\nrole:master\n");
     let mut number = 0;
     while text.len() < INFO_BYTES_MAX - 100 {
-        text.push_str(&format!(
-            "slave{number}:ip=10.0.0.1,port=6379,state=online,offset=1,lag=0\n"
-        ));
+        text.push_str(&format!("slave{number}:ip=10.0.0.1,port=6379,state=online,offset=1,lag=0\n"));
         number += 1;
     }
     assert!(number > REPLICA_LINES_MAX);
@@ -300,15 +239,8 @@ fn valkey_is_known_by_its_own_version() {
 
 #[test]
 fn long_texts_are_cut_at_a_character() {
-    let facts = info(&format!(
-        "role:slave\nmaster_host:{}\nredis_version:{}\n",
-        "ü".repeat(300),
-        "9".repeat(300)
-    ));
-    assert_eq!(
-        (facts.primary_host.chars().count(), facts.release.version().len()),
-        (127, 255)
-    );
+    let facts = info(&format!("role:slave\nmaster_host:{}\nredis_version:{}\n", "ü".repeat(300), "9".repeat(300)));
+    assert_eq!((facts.primary_host.chars().count(), facts.release.version().len()), (127, 255));
 }
 
 proptest! {

@@ -41,10 +41,7 @@ fn reads(input: &str) -> Vec<Vec<String>> {
     let (requests, error) = decode_pieces(SMALL, &[input.as_bytes()]);
     assert_eq!(error, None, "{input:?}");
     let text = |argument: &Vec<u8>| String::from_utf8(argument.clone()).unwrap();
-    requests
-        .iter()
-        .map(|request| request.iter().map(text).collect())
-        .collect()
+    requests.iter().map(|request| request.iter().map(text).collect()).collect()
 }
 
 #[test]
@@ -90,10 +87,7 @@ fn lines_have_a_limit() {
     assert_eq!(fails("x".repeat(65)), "too big inline request");
     assert_eq!(fails("x".repeat(65) + "\r\n"), "too big inline request");
     assert_eq!(fails("*".to_owned() + &"1".repeat(65)), "too big mbulk count string");
-    assert_eq!(
-        fails("*1\r\n$".to_owned() + &"1".repeat(65)),
-        "too big bulk count string"
-    );
+    assert_eq!(fails("*1\r\n$".to_owned() + &"1".repeat(65)), "too big bulk count string");
     assert_eq!(reads(&("x".repeat(64) + "\n")), [["x".repeat(64)]]);
 }
 
@@ -127,10 +121,7 @@ fn a_small_argument_does_not_keep_the_read_buffer() {
     let mut buffer = BytesMut::with_capacity(1 << 20);
     buffer.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     let start = buffer.as_ptr();
-    let request = RequestDecoder::new(RequestLimits::CLIENT)
-        .decode(&mut buffer)
-        .unwrap()
-        .unwrap();
+    let request = RequestDecoder::new(RequestLimits::CLIENT).decode(&mut buffer).unwrap().unwrap();
     buffer.reserve(1 << 20);
     assert_eq!(buffer.as_ptr(), start, "the buffer was free to be used again");
     assert_eq!(request.name(), b"PING");

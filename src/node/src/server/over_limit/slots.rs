@@ -46,11 +46,7 @@ pub(crate) struct Slot {
 impl ConnectionSlots {
     /// Creates slots for `max` waiting connections and as many closing ones.
     pub(crate) fn new(max: usize) -> Self {
-        Self {
-            max,
-            free: Arc::new(Semaphore::new(SLOTS_PER_WAITING * max.max(1))),
-            queues: Mutex::default(),
-        }
+        Self { max, free: Arc::new(Semaphore::new(SLOTS_PER_WAITING * max.max(1))), queues: Mutex::default() }
     }
 
     /// Waits for a free slot and takes it for a connection in the waiting state. Never returns
@@ -61,12 +57,7 @@ impl ConnectionSlots {
         queues.last_id += 1;
         let id = queues.last_id;
         let revoked = queues.waiting.push(id, self.max);
-        Some(Slot {
-            id,
-            revoked,
-            slots: self.clone(),
-            _permit: permit,
-        })
+        Some(Slot { id, revoked, slots: self.clone(), _permit: permit })
     }
 
     fn lock(&self) -> Guard<'_, Queues> {

@@ -8,10 +8,9 @@ use super::harness::TestedLeader;
 use crate::servers::{SOON, redis_is_missing};
 
 async fn restore(leader: &TestedLeader, expected: OrderAuthority) {
-    leader.cluster.apply(Command::Stand {
-        on: OrderAuthority::Acts,
-        next: OrderAuthority::Watches { others: "".into() },
-    });
+    leader
+        .cluster
+        .apply(Command::Stand { on: OrderAuthority::Acts, next: OrderAuthority::Watches { others: "".into() } });
     let is_settled = |state: &cfgserver_state::State| state.header().standing == expected;
     leader.until("the search for other clusters", is_settled).await;
 }

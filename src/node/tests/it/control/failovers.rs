@@ -70,17 +70,11 @@ async fn an_operator_moves_a_living_redis() {
         return;
     }
     let (leader, primary, replica) = TestedLeader::with_group().await;
-    leader
-        .api
-        .failover(GroupName::new("g").unwrap(), FailoverOptions::default(), None)
-        .await
-        .unwrap();
+    leader.api.failover(GroupName::new("g").unwrap(), FailoverOptions::default(), None).await.unwrap();
     leader.until_primary(replica.address).await;
     assert!(replica.says("role:master").await);
     primary.wait_info("master_link_status:up").await;
-    leader
-        .until("the end", |state| state.group_named("g").unwrap().failover.is_none())
-        .await;
+    leader.until("the end", |state| state.group_named("g").unwrap().failover.is_none()).await;
     primary.call(["SET", "key", "not held back any more"]).await;
 }
 
@@ -102,14 +96,8 @@ async fn a_planned_switch_under_a_writer_loses_no_acknowledged_write() {
             }
         }
     });
-    leader
-        .until("some writes", |_| acknowledged.load(Ordering::SeqCst) > 100)
-        .await;
-    leader
-        .api
-        .failover(GroupName::new("g").unwrap(), FailoverOptions::default(), None)
-        .await
-        .unwrap();
+    leader.until("some writes", |_| acknowledged.load(Ordering::SeqCst) > 100).await;
+    leader.api.failover(GroupName::new("g").unwrap(), FailoverOptions::default(), None).await.unwrap();
     leader.until_primary(replica.address).await;
     primary.wait_info("master_link_status:up").await;
     let kept = match replica.call(["GET", "counter"]).await {

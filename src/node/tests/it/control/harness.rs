@@ -51,11 +51,7 @@ impl LocalCluster {
 
     /// Node 1 is the node under test.
     pub(super) fn elect(&self, leader: NodeId, term: Term) {
-        self.leadership.send_replace(Leadership {
-            leader: Some(leader),
-            term,
-            is_leader: leader == 1,
-        });
+        self.leadership.send_replace(Leadership { leader: Some(leader), term, is_leader: leader == 1 });
     }
 }
 
@@ -144,10 +140,7 @@ impl TestedLeader {
             hosts: Mutex::default(),
         });
         let my_id = MyId("0123456789012345678901234567890123456789".into());
-        let own = Node {
-            my_id: my_id.clone(),
-            ..Node::default()
-        };
+        let own = Node { my_id: my_id.clone(), ..Node::default() };
         let nodes = BTreeMap::from([(1, own), (2, Node::default()), (3, Node::default())]);
         cluster.apply(Command::Nodes { nodes });
         let (tasks, lender) = (Tasks::default(), Arc::new(ConnectionLender::default()));
@@ -168,17 +161,11 @@ impl TestedLeader {
             tasks: tasks.clone(),
             node: 1,
             my_id,
-            votes: Arc::new(LocalVotes {
-                api: api.clone(),
-                leadership: watch::Sender::new(Some((1, 1))),
-            }),
+            votes: Arc::new(LocalVotes { api: api.clone(), leadership: watch::Sender::new(Some((1, 1))) }),
             announce: cluster.clone(),
             lender,
             tls: Tls::default(),
-            settings: ProbeSettings {
-                info_every_ms: 200,
-                ..ProbeSettings::default()
-            },
+            settings: ProbeSettings { info_every_ms: 200, ..ProbeSettings::default() },
         })
         .unwrap();
         Self { cluster, api, tasks }
@@ -214,10 +201,7 @@ impl TestedLeader {
 
     /// Kills an instance of `g`, with a short down-after so that it is soon found down.
     pub(super) fn kill(&self, server: &mut Server) {
-        self.cluster.apply(Command::Set {
-            name: name("g"),
-            settings: vec![Setting::DownAfterMs(300)],
-        });
+        self.cluster.apply(Command::Set { name: name("g"), settings: vec![Setting::DownAfterMs(300)] });
         server.kill();
     }
 

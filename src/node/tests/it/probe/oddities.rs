@@ -27,15 +27,11 @@ async fn a_restarted_primary_that_only_loads_is_down_after_its_own_period() {
     });
     let settings = [Setting::DownAfterMs(60_000), Setting::RebootDownAfterMs(400)];
     let world = ProbedGroup::watching_address(fake.address, &settings);
-    world
-        .wait_facts(fake.address, |facts| facts.run_id == RunId::new("aa"))
-        .await;
+    world.wait_facts(fake.address, |facts| facts.run_id == RunId::new("aa")).await;
     assert!(!world.wait_up(fake.address).await.rebooting);
     stage.store(LOADING, Ordering::SeqCst);
     world.board.request_info(world.group);
-    world
-        .wait_sighting("it is rebooting", fake.address, |seen| seen.rebooting)
-        .await;
+    world.wait_sighting("it is rebooting", fake.address, |seen| seen.rebooting).await;
     let seen = world.wait_down(fake.address).await;
     assert!(seen.rebooting && !seen.locked_out);
     assert!(world.events().iter().any(|kind| matches!(kind, EventKind::Reboot(_))));
@@ -56,9 +52,7 @@ async fn a_restarted_primary_that_loads_is_up_when_nobody_set_a_period() {
     let world = ProbedGroup::watching_address(fake.address, &[Setting::DownAfterMs(60_000)]);
     world.wait_up(fake.address).await;
     world.board.request_info(world.group);
-    world
-        .wait_facts(fake.address, |facts| facts.run_id == RunId::new("bb"))
-        .await;
+    world.wait_facts(fake.address, |facts| facts.run_id == RunId::new("bb")).await;
     assert!(!world.wait_up(fake.address).await.rebooting);
 }
 
@@ -76,10 +70,7 @@ async fn a_script_that_does_not_end_is_told_to_by_the_leader() {
         let seen = world.wait_down(server.address).await;
         assert!(seen.last_error().starts_with("BUSY"), "{}", seen.last_error());
         assert!(!seen.script_killed, "only the leader gives orders");
-        world.board.set_status(NodeStatus {
-            role: RaftRole::Leader,
-            ..NodeStatus::default()
-        });
+        world.board.set_status(NodeStatus { role: RaftRole::Leader, ..NodeStatus::default() });
         let seen = world.wait_up(server.address).await;
         assert!(!seen.script_killed, "shown while it is down only");
     };
@@ -116,10 +107,7 @@ async fn an_instance_that_takes_no_more_clients_is_told_from_silence() {
     }
     let world = ProbedGroup::watching(&server, &[Setting::DownAfterMs(300), Setting::RefusedAfterMs(100)]);
     let seen = world.wait_down(server.address).await;
-    assert!(
-        seen.locked_out && seen.last_error().starts_with("ERR max number of clients"),
-        "{seen:?}"
-    );
+    assert!(seen.locked_out && seen.last_error().starts_with("ERR max number of clients"), "{seen:?}");
     world.wait_vote(VoteVerdict::Unknown).await;
     server.freeze();
     world.wait_vote(VoteVerdict::Down).await;
@@ -162,8 +150,5 @@ async fn a_primary_that_is_an_active_replica_is_seen_as_a_master() {
     let facts = world.wait_facts(fake.address, |_| true).await;
     assert_eq!((facts.role, facts.is_active_replica), (Role::Primary, true));
     let told = world.events();
-    assert!(
-        !told.iter().any(|kind| matches!(kind, EventKind::RoleChange { .. })),
-        "{told:?}"
-    );
+    assert!(!told.iter().any(|kind| matches!(kind, EventKind::RoleChange { .. })), "{told:?}");
 }

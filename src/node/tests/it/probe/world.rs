@@ -84,10 +84,7 @@ impl ProbedGroup {
 
     /// Watches a group that gets no periodic INFO while it is healthy. It needs a replica: a lone primary is always polled.
     pub(super) fn without_periodic_info(primary: Address, replica: Address) -> Self {
-        let probe = ProbeSettings {
-            info_every_ms: 3_600_000,
-            ..ProbeSettings::default()
-        };
+        let probe = ProbeSettings { info_every_ms: 3_600_000, ..ProbeSettings::default() };
         let world = Self::start(primary, &[], probe);
         world.learn(replica);
         world
@@ -111,13 +108,7 @@ impl ProbedGroup {
                 stall: Mutex::default(),
             }),
         };
-        world.apply(Command::Monitor {
-            host: None,
-            name: name.clone(),
-            primary,
-            quorum: 1,
-            settings: Vec::new(),
-        });
+        world.apply(Command::Monitor { host: None, name: name.clone(), primary, quorum: 1, settings: Vec::new() });
         world.set(settings);
         world.group = world.board.state().group_named(name.as_str()).unwrap().id;
         Probe::start(ProbeParts {
@@ -146,11 +137,7 @@ impl ProbedGroup {
         let mut state = State::clone(&self.board.state());
         let entry = Entry::new(command, self.clock.wall());
         let applied = apply(&mut state, &entry);
-        assert!(
-            !matches!(applied.outcome, CommandOutcome::Rejected(_)),
-            "{:?}",
-            applied.outcome
-        );
+        assert!(!matches!(applied.outcome, CommandOutcome::Rejected(_)), "{:?}", applied.outcome);
         self.board.publish_state(Arc::new(state));
     }
 
@@ -158,10 +145,7 @@ impl ProbedGroup {
         if settings.is_empty() {
             return;
         }
-        self.apply(Command::Set {
-            name: self.name.clone(),
-            settings: settings.to_vec(),
-        });
+        self.apply(Command::Set { name: self.name.clone(), settings: settings.to_vec() });
     }
 
     /// Makes an instance a member.
@@ -171,11 +155,7 @@ impl ProbedGroup {
 
     pub(super) fn learn_facts(&self, address: Address, info: ReplicatedMember) {
         let group = self.board.state().group(self.group).unwrap().clone();
-        self.apply(Command::Learn {
-            group: group.id,
-            on: group.version,
-            members: BTreeMap::from([(address, info)]),
-        });
+        self.apply(Command::Learn { group: group.id, on: group.version, members: BTreeMap::from([(address, info)]) });
     }
 
     pub(super) fn sighting(&self, address: Address) -> Option<Sighting> {
@@ -196,13 +176,11 @@ impl ProbedGroup {
     }
 
     pub(super) async fn wait_up(&self, address: Address) -> Sighting {
-        self.wait_sighting("it is up", address, |seen| seen.verdict == Verdict::Up)
-            .await
+        self.wait_sighting("it is up", address, |seen| seen.verdict == Verdict::Up).await
     }
 
     pub(super) async fn wait_down(&self, address: Address) -> Sighting {
-        self.wait_sighting("it is down", address, |seen| seen.verdict.is_down())
-            .await
+        self.wait_sighting("it is down", address, |seen| seen.verdict.is_down()).await
     }
 
     pub(super) fn down_since(&self, address: Address) -> Instant {
@@ -214,10 +192,7 @@ impl ProbedGroup {
 
     pub(super) async fn wait_facts(&self, address: Address, good: impl Fn(&InstanceInfo) -> bool) -> Arc<InstanceInfo> {
         let has = |seen: &Sighting| seen.last_info.as_ref().is_some_and(|info| good(info));
-        self.wait_sighting("the facts are there", address, has)
-            .await
-            .last_info
-            .unwrap()
+        self.wait_sighting("the facts are there", address, has).await.last_info.unwrap()
     }
 
     pub(super) fn events(&self) -> Vec<EventKind> {
@@ -226,10 +201,7 @@ impl ProbedGroup {
 
     /// How many `+sdown` there were.
     pub(super) fn downs(&self) -> usize {
-        self.events()
-            .iter()
-            .filter(|kind| matches!(kind, EventKind::Down(_)))
-            .count()
+        self.events().iter().filter(|kind| matches!(kind, EventKind::Down(_))).count()
     }
 
     pub(super) async fn wait_event(&self, what: &str, good: impl Fn(&EventKind) -> bool) {
@@ -242,8 +214,7 @@ impl ProbedGroup {
     }
 
     pub(super) async fn wait_vote(&self, verdict: VoteVerdict) {
-        self.wait("the vote arrives", || (self.vote()?.verdict == verdict).then_some(()))
-            .await;
+        self.wait("the vote arrives", || (self.vote()?.verdict == verdict).then_some(())).await;
     }
 
     /// Another node leads, or another term.

@@ -20,9 +20,7 @@ async fn a_list_of_clients_beyond_every_limit_is_searched_for_links_of_older_lea
         return;
     }
     let server = Server::start(&[]).await;
-    let mut older = OrderLink::open(&server.target(), leader("aaaaaaaaaa", 6), SOON)
-        .await
-        .unwrap();
+    let mut older = OrderLink::open(&server.target(), leader("aaaaaaaaaa", 6), SOON).await.unwrap();
     let name = request(["CLIENT", "SETNAME", &"x".repeat(1 << 20)]);
     let mut crowd = Vec::new();
     for _ in 0..20 {
@@ -31,10 +29,7 @@ async fn a_list_of_clients_beyond_every_limit_is_searched_for_links_of_older_lea
         crowd.push(client);
     }
     let mut link = open(&server).await;
-    assert_eq!(
-        older.refresh(SOON).await.unwrap_err(),
-        OrderError::Link(LinkError::Closed)
-    );
+    assert_eq!(older.refresh(SOON).await.unwrap_err(), OrderError::Link(LinkError::Closed));
     assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
 }
 
@@ -54,9 +49,7 @@ async fn an_order_does_not_wait_for_a_list_of_clients_that_never_comes() {
             (_, _, "INFO") => crowded(50_000),
             _ => healthy(name),
         });
-        let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-            .await
-            .unwrap();
+        let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
         assert_eq!(give(&mut link, Order::Promote).await, Ok(Some(Role::Primary)));
         assert_eq!(fake.connections(), 2);
     }
@@ -78,14 +71,8 @@ async fn a_short_list_of_clients_is_asked_for_again_when_its_connection_broke() 
         }
         _ => healthy(name),
     });
-    OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-        .await
-        .unwrap();
-    assert_eq!(
-        killed.load(Ordering::Relaxed),
-        1,
-        "the link of a former leader is closed"
-    );
+    OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
+    assert_eq!(killed.load(Ordering::Relaxed), 1, "the link of a former leader is closed");
 }
 
 /// Redis 6.2 would forget its position, and copy all data again.
@@ -102,14 +89,8 @@ async fn the_clients_of_a_former_primary_are_disconnected_when_no_replica_is_con
         (_, "EXEC") => Deed::Say("*1\r\n+OK\r\n".to_owned()),
         _ => healthy(name),
     });
-    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON)
-        .await
-        .unwrap();
-    let order = Order::ReplicaOf {
-        host: None,
-        primary: "127.0.0.1:7000".parse().unwrap(),
-        disconnect_clients: true,
-    };
+    let mut link = OrderLink::open(&target(&fake), leader("0123456789", 7), SOON).await.unwrap();
+    let order = Order::ReplicaOf { host: None, primary: "127.0.0.1:7000".parse().unwrap(), disconnect_clients: true };
     assert_eq!(give(&mut link, order).await, Ok(Some(Role::Replica)));
     assert_eq!(fake.connections(), 1);
 }

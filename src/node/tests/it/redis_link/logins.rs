@@ -25,20 +25,11 @@ async fn passwords_are_sent_and_a_wrong_one_is_an_error_with_the_words_of_the_in
     let target = server.target_with("", "wrong");
     let mut link = Link::connect(&target, SOON).await.unwrap();
     let refused = link.call(&[request(["PING"])], SOON).await;
-    assert!(
-        matches!(&refused, Err(LinkError::Auth(text)) if text.starts_with("WRONGPASS")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(LinkError::Auth(text)) if text.starts_with("WRONGPASS")), "{refused:?}");
     let refused = OrderLink::open(&target, leader("0123456789", 7), SOON).await;
-    assert!(
-        matches!(refused, Err(OrderError::Link(LinkError::Auth(_)))),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(OrderError::Link(LinkError::Auth(_)))), "{refused:?}");
     let answer = server.call(["PING"]).await;
-    assert!(
-        matches!(&answer, RedisReply::Error(text) if text.starts_with("NOAUTH")),
-        "{answer:?}"
-    );
+    assert!(matches!(&answer, RedisReply::Error(text) if text.starts_with("NOAUTH")), "{answer:?}");
 }
 
 #[tokio::test]
@@ -84,17 +75,12 @@ async fn a_second_password_is_tried_only_after_the_first_was_refused() {
         let requests = [request(["PING"]), request(["INFO"]), request(["PING"])];
         let answers = link.call(&requests, SOON).await.unwrap();
         assert_eq!(answers.len(), 3);
-        assert!(
-            !answers.iter().any(|answer| matches!(answer, RedisReply::Error(_))),
-            "{answers:?}"
-        );
+        assert!(!answers.iter().any(|answer| matches!(answer, RedisReply::Error(_))), "{answers:?}");
         assert!(link.is_idle());
         assert!(link.call(&requests, SOON).await.is_ok());
     }
     let neither = before_redis_6(3);
-    let mut link = Link::connect(&with_two_passwords(target(&neither)), SOON)
-        .await
-        .unwrap();
+    let mut link = Link::connect(&with_two_passwords(target(&neither)), SOON).await.unwrap();
     let refused = link.call(&[request(["PING"])], SOON).await;
     assert_eq!(refused, Err(LinkError::Auth("ERR invalid password".to_owned())));
 }

@@ -25,16 +25,10 @@ fn sent(source: &str) -> BTreeSet<String> {
     let is_command = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let requests = source.split("request([").skip(1);
     let rules = requests.filter_map(|request| {
-        let mut words = request
-            .split(']')
-            .next()?
-            .split(',')
-            .map(|word| word.trim().trim_matches('"'));
+        let mut words = request.split(']').next()?.split(',').map(|word| word.trim().trim_matches('"'));
         let (command, next) = (words.next().filter(|word| is_command(word))?, words.next());
         let has_parts = matches!(command, "ACL" | "CLIENT" | "CONFIG" | "PUBSUB" | "SCRIPT");
-        let part = next
-            .filter(|_| has_parts)
-            .map_or_else(String::new, |part| format!("|{part}"));
+        let part = next.filter(|_| has_parts).map_or_else(String::new, |part| format!("|{part}"));
         Some(format!("+{command}{part}").to_ascii_lowercase())
     });
     rules.collect()
@@ -44,10 +38,7 @@ fn sent(source: &str) -> BTreeSet<String> {
 #[test]
 fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     let mut needed = BTreeSet::from(["+ping".to_owned()]);
-    for (file, text) in ["src/redis/src", "src/node/src", "src/leader/src"]
-        .map(rust_sources)
-        .concat()
-    {
+    for (file, text) in ["src/redis/src", "src/node/src", "src/leader/src"].map(rust_sources).concat() {
         let product = text.split("#[cfg(test)]").next().unwrap();
         needed.extend(sent(product).into_iter().filter(|_| !file.ends_with("/tests.rs")));
     }
@@ -56,16 +47,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     // Optional: the manual lists what migrations, splits and keepers need on their own pages.
     // Without the two for times to live, it is not known which lost keys had expired.
     // Groups do not need +cluster.
-    for option in [
-        "+acl|save",
-        "+cluster",
-        "+hpttl",
-        "+pttl",
-        "+replconf",
-        "+scan",
-        "+select",
-        "+unlink",
-    ] {
+    for option in ["+acl|save", "+cluster", "+hpttl", "+pttl", "+replconf", "+scan", "+select", "+unlink"] {
         needed.remove(option);
     }
     let documented: BTreeSet<String> = manual().split(' ').map(str::to_owned).collect();
@@ -74,10 +56,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     let untried = ["+psync".to_owned()];
     let tried = RequiredCommand::PROBED.map(|one| format!("+{}", one.command.replace(' ', "|").to_ascii_lowercase()));
     let always = ["+ping", "+info", "+multi", "+exec", "+acl|list"].map(str::to_owned);
-    assert_eq!(
-        BTreeSet::from_iter(tried.into_iter().chain(always).chain(untried)),
-        documented
-    );
+    assert_eq!(BTreeSet::from_iter(tried.into_iter().chain(always).chain(untried)), documented);
 }
 
 async fn refused(target: &cfgserver_redis::InstanceTarget) -> Option<Vec<&'static str>> {
@@ -97,21 +76,11 @@ async fn what_a_user_may_not_run_is_found_out_and_nothing_is_run() {
     let mut client = Link::connect(&replica.target(), SOON).await.unwrap();
     client.call(&[request(["PING"])], SOON).await.unwrap();
     let found = refused(&replica.target_with("watcher", "secret")).await.unwrap();
-    let expected = [
-        "CLIENT PAUSE",
-        "CONFIG SET",
-        "CONFIG GET",
-        "CLIENT UNPAUSE",
-        "CLIENT LIST",
-        "FAILOVER",
-        "PUBSUB NUMSUB",
-    ];
+    let expected =
+        ["CLIENT PAUSE", "CONFIG SET", "CONFIG GET", "CLIENT UNPAUSE", "CLIENT LIST", "FAILOVER", "PUBSUB NUMSUB"];
     assert_eq!(found, expected);
     assert_eq!(refused(&replica.target()).await.unwrap(), [""; 0]);
-    assert_eq!(
-        refused(&replica.target_with("cfgserver", "secret")).await.unwrap(),
-        [""; 0]
-    );
+    assert_eq!(refused(&replica.target_with("cfgserver", "secret")).await.unwrap(), [""; 0]);
     assert!(replica.says("role:slave").await, "SLAVEOF was run");
     client.call(&[request(["PING"])], SOON).await.unwrap();
 }
@@ -127,10 +96,7 @@ async fn users_are_read_where_that_is_allowed() {
     let logins = async |target: InstanceTarget| check_access(&target, true, SOON).await.unwrap().unwrap().setup.users;
     let of_primary = logins(primary.target()).await.unwrap();
     let of_replica = logins(replica.target()).await.unwrap();
-    assert_eq!(
-        of_replica.missing_from(&of_primary).collect::<Vec<_>>(),
-        ["app", "watcher"]
-    );
+    assert_eq!(of_replica.missing_from(&of_primary).collect::<Vec<_>>(), ["app", "watcher"]);
     assert_eq!(logins(primary.target_with("watcher", "secret")).await, None);
 }
 
@@ -140,10 +106,7 @@ async fn a_renamed_command_is_refused_like_a_forbidden_one() {
         return;
     }
     let server = Server::start(&["rename-command CONFIG \"\"", "rename-command SLAVEOF obey"]).await;
-    assert_eq!(
-        refused(&server.target()).await.unwrap(),
-        ["SLAVEOF", "CONFIG REWRITE", "CONFIG SET", "CONFIG GET"]
-    );
+    assert_eq!(refused(&server.target()).await.unwrap(), ["SLAVEOF", "CONFIG REWRITE", "CONFIG SET", "CONFIG GET"]);
     let server = Server::start(&["rename-command MULTI \"\""]).await;
     assert_eq!(refused(&server.target()).await.unwrap(), ["MULTI"]);
 }

@@ -8,12 +8,7 @@ use super::{Client, LIMIT, StandaloneServer};
 const REFUSED: &str = "-ERR max number of clients reached\r\n";
 
 fn crowded(connections_max: usize, reserve: usize) -> ServerOptions {
-    ServerOptions {
-        connections_max,
-        reserve,
-        over_limit_max: 3,
-        ..ServerOptions::default()
-    }
+    ServerOptions { connections_max, reserve, over_limit_max: 3, ..ServerOptions::default() }
 }
 
 async fn fill(world: &StandaloneServer, count: usize) -> Vec<Client> {
@@ -64,10 +59,7 @@ async fn nobody_is_closed_unread() {
 
 #[tokio::test]
 async fn who_stays_silent_beyond_the_limit_is_told_in_the_end() {
-    let world = StandaloneServer::with(ServerOptions {
-        over_limit_timeout_ms: 100,
-        ..crowded(0, 0)
-    });
+    let world = StandaloneServer::with(ServerOptions { over_limit_timeout_ms: 100, ..crowded(0, 0) });
     let mut client = world.connect().await;
     client.expect(REFUSED).await;
     client.expect_end().await;

@@ -30,24 +30,15 @@ impl Client {
 #[tokio::test]
 async fn kill_closes_who_is_meant_and_answers_how_many() {
     let world = StandaloneServer::start();
-    let (mut one, mut subscriber, mut me) = (
-        world.connect_seated().await,
-        world.connect_seated().await,
-        world.connect_seated().await,
-    );
-    subscriber
-        .ask("SUBSCRIBE a\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n")
-        .await;
+    let (mut one, mut subscriber, mut me) =
+        (world.connect_seated().await, world.connect_seated().await, world.connect_seated().await);
+    subscriber.ask("SUBSCRIBE a\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n").await;
     me.ask("CLIENT KILL TYPE pubsub\r\n", ":1\r\n").await;
     subscriber.expect_gone().await;
     // It is gone for whoever asks next, not only when its task has heard of it.
     me.ask("CLIENT KILL TYPE pubsub\r\n", ":0\r\n").await;
     let id = one.id().await;
-    me.ask(
-        format!("CLIENT KILL ID {id}\r\nCLIENT KILL ID {id}\r\n"),
-        ":1\r\n:0\r\n",
-    )
-    .await;
+    me.ask(format!("CLIENT KILL ID {id}\r\nCLIENT KILL ID {id}\r\n"), ":1\r\n:0\r\n").await;
     one.expect_gone().await;
     me.ask("PING\r\n", "+PONG\r\n").await;
     // Itself last: the answer arrives before the end.
@@ -115,11 +106,7 @@ async fn a_pause_of_writes_holds_publish_and_ends_with_unpause() {
 
 #[tokio::test]
 async fn who_leaves_during_a_pause_frees_its_seat() {
-    let world = StandaloneServer::with(ServerOptions {
-        connections_max: 2,
-        reserve: 0,
-        ..ServerOptions::default()
-    });
+    let world = StandaloneServer::with(ServerOptions { connections_max: 2, reserve: 0, ..ServerOptions::default() });
     let (mut me, mut other) = (world.connect_seated().await, world.connect_seated().await);
     me.ask("CLIENT PAUSE 60000 WRITE\r\n", "+OK\r\n").await;
     other.send("PUBLISH __sentinel__:hello x\r\n").await;
@@ -184,8 +171,7 @@ async fn a_foreign_sentinel_is_noted_on_the_board() {
     world.hub.publish(Arc::new(state), applied.events);
     let mut me = world.connect_seated().await;
     let hello = "10.0.9.9,26379,abcdefabcdefabcdefabcdefabcdefabcdefabcd,7,orders,127.0.0.1,6379,9";
-    me.ask(format!("PUBLISH __sentinel__:hello {hello}\r\n"), ":1\r\n")
-        .await;
+    me.ask(format!("PUBLISH __sentinel__:hello {hello}\r\n"), ":1\r\n").await;
     me.send("SENTINEL MASTER orders\r\n").await;
     let master = me.reply().await;
     assert!(master.contains(" foreign-sentinels 10.0.9.9:26379 "), "{master}");

@@ -20,20 +20,14 @@ async fn subscriber(world: &StandaloneServer) -> Client {
 }
 
 fn epoch_event(revision: Option<Revision>, epoch: u64) -> Event {
-    Event {
-        revision,
-        group: None,
-        kind: EventKind::NewEpoch(epoch),
-    }
+    Event { revision, group: None, kind: EventKind::NewEpoch(epoch) }
 }
 
 /// These events as a subscriber to `*` receives them. Comparing bytes is much cheaper than parsing megabytes of replies.
 fn epoch_messages(epochs: std::ops::Range<u64>) -> String {
     let head = "*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$10\r\n+new-epoch\r\n";
     let epochs = epochs.map(|epoch| epoch.to_string());
-    epochs
-        .map(|epoch| format!("{head}${}\r\n{epoch}\r\n", epoch.len()))
-        .collect()
+    epochs.map(|epoch| format!("{head}${}\r\n{epoch}\r\n", epoch.len())).collect()
 }
 
 /// A group whose primary's port follows the revision: one switch per revision.
@@ -55,9 +49,7 @@ impl Switching {
         };
         apply(&mut state, &Entry::new(monitor, Timestamp(1)));
         let group = state.groups().next().expect("the group is there");
-        Self {
-            group: group.as_ref().clone(),
-        }
+        Self { group: group.as_ref().clone() }
     }
 
     fn address(revision: Revision) -> Address {
@@ -86,11 +78,7 @@ impl Switching {
         });
         let extra = self.group.switches.len().saturating_sub(Group::SWITCHES_MAX);
         self.group.switches.drain(..extra);
-        let header = cfgserver_state::StateHeader {
-            revision,
-            next_group: self.group.id.0 + 1,
-            ..Default::default()
-        };
+        let header = cfgserver_state::StateHeader { revision, next_group: self.group.id.0 + 1, ..Default::default() };
         let mut key = b"g".to_vec();
         key.extend_from_slice(&self.group.id.0.to_be_bytes());
         let records = [
@@ -100,11 +88,7 @@ impl Switching {
         let event = Event {
             revision: Some(revision),
             group: Some(self.group.id),
-            kind: EventKind::Switch {
-                group: self.group.name.clone(),
-                from,
-                to,
-            },
+            kind: EventKind::Switch { group: self.group.name.clone(), from, to },
         };
         (Arc::new(State::from_records(records).unwrap()), vec![event])
     }
@@ -128,10 +112,7 @@ const PONG: &str = "*2\r\n$4\r\npong\r\n$0\r\n\r\n";
 #[tokio::test]
 async fn subscribers_on_every_thread_hear_every_event() {
     let world = StandaloneServer::with(ServerOptions {
-        threads: ThreadCounts {
-            requests: 2,
-            subscribers: 3,
-        },
+        threads: ThreadCounts { requests: 2, subscribers: 3 },
         ..ServerOptions::default()
     });
     let mut clients = Vec::new();
@@ -166,9 +147,7 @@ async fn events_flow_while_a_write_is_made() {
     client.reply().await;
     client.send("PSUBSCRIBE *\r\n").await;
     client.reply().await;
-    client
-        .send("SENTINEL MONITOR shard-1 127.0.0.1 6379 2\r\nPING\r\n")
-        .await;
+    client.send("SENTINEL MONITOR shard-1 127.0.0.1 6379 2\r\nPING\r\n").await;
     let (_, answer) = world.writes.recv().await.unwrap();
     world.hub.publish_local(epoch_event(None, 7));
     assert_eq!(client.reply().await, "pmessage * +new-epoch 7");
@@ -188,11 +167,8 @@ async fn an_answer_comes_after_the_events_of_its_write_and_before_that_of_monito
     client.reply().await;
     let mut state = State::default();
     let mut answered = Vec::new();
-    for request in [
-        "SENTINEL MONITOR a 127.0.0.1 1 2",
-        "SENTINEL SET a quorum 3 parallel-syncs 4",
-        "SENTINEL REMOVE a",
-    ] {
+    for request in ["SENTINEL MONITOR a 127.0.0.1 1 2", "SENTINEL SET a quorum 3 parallel-syncs 4", "SENTINEL REMOVE a"]
+    {
         client.send(format!("{request}\r\n")).await;
         let (write, answer) = world.writes.recv().await.unwrap();
         let Write::Command(command) = write else {
@@ -244,9 +220,7 @@ async fn lookups_and_events_tell_one_story() {
     world.hub.publish(state, vec![]);
     let mut client = world.connect().await;
     let lookup = format!("SENTINEL GET-MASTER-ADDR-BY-NAME {}\r\n", Switching::NAME);
-    client
-        .send(format!("HELLO 3\r\n{lookup}PSUBSCRIBE +switch-master\r\n"))
-        .await;
+    client.send(format!("HELLO 3\r\n{lookup}PSUBSCRIBE +switch-master\r\n")).await;
     client.reply().await;
     assert_eq!(client.reply().await, "10.0.0.1 10001");
     client.reply().await;
@@ -349,20 +323,14 @@ async fn a_name_that_is_monitored_again_elsewhere_is_told_to_both_proxies() {
     publish(monitor(2));
     for client in &mut clients {
         let event = client.reply().await;
-        assert!(
-            event.starts_with("pmessage +switch-master +switch-master shard-1 "),
-            "{event}"
-        );
+        assert!(event.starts_with("pmessage +switch-master +switch-master shard-1 "), "{event}");
         assert!(event.ends_with(" 10.0.0.1 10002"), "{event}");
     }
 }
 
 #[tokio::test]
 async fn a_slow_subscriber_is_disconnected_and_counted() {
-    let options = ServerOptions {
-        output_bytes_high: 16 << 10,
-        ..ServerOptions::default()
-    };
+    let options = ServerOptions { output_bytes_high: 16 << 10, ..ServerOptions::default() };
     let world = StandaloneServer::with_queue(options, 64 << 10);
     let mut slow = subscriber(&world).await;
     let mut fast = subscriber(&world).await;

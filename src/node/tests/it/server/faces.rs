@@ -14,19 +14,11 @@ const ELSEWHERE: &str = "-ERR This port (proxy-listen) answers questions only. S
                          this node\r\n";
 
 fn both(options: ServerOptions) -> StandaloneServer {
-    StandaloneServer::with_faces(
-        options,
-        QUEUE_BYTES,
-        &[ListenerMode::Default, ListenerMode::LegacyProxy],
-    )
+    StandaloneServer::with_faces(options, QUEUE_BYTES, &[ListenerMode::Default, ListenerMode::LegacyProxy])
 }
 
 fn new_epoch(epoch: u64) -> Event {
-    Event {
-        revision: None,
-        group: Some(GroupId(1)),
-        kind: EventKind::NewEpoch(epoch),
-    }
+    Event { revision: None, group: Some(GroupId(1)), kind: EventKind::NewEpoch(epoch) }
 }
 
 #[tokio::test]
@@ -39,9 +31,7 @@ async fn nothing_is_written_and_no_peer_talks_on_the_port_of_old_proxies() {
         "CFG NODE REMOVE 2\r\n",
         "RAFT.HELLO x\r\n",
     ] {
-        client
-            .ask(format!("{request}PING\r\n"), format!("{ELSEWHERE}+PONG\r\n"))
-            .await;
+        client.ask(format!("{request}PING\r\n"), format!("{ELSEWHERE}+PONG\r\n")).await;
     }
     assert!(world.writes.try_recv().is_err() && world.peers.try_recv().is_err());
     let mut client = world.connect_to(OPEN).await;
@@ -111,10 +101,7 @@ async fn both_ports_are_in_one_list_each_client_with_the_address_it_connected_to
     let list = clients[PROXY].reply().await;
     let here = |line: &str, listener: usize| line.contains(&format!(" laddr={} ", world.server.addresses()[listener]));
     let lines: Vec<&str> = list.lines().collect();
-    assert!(
-        lines.len() == 2 && here(lines[0], OPEN) && here(lines[1], PROXY),
-        "{list}"
-    );
+    assert!(lines.len() == 2 && here(lines[0], OPEN) && here(lines[1], PROXY), "{list}");
 }
 
 #[tokio::test]
@@ -136,22 +123,14 @@ async fn who_connects_to_every_interface_is_shown_with_the_one_it_met() {
 
 #[tokio::test]
 async fn the_ports_share_the_limit_and_old_proxies_get_nothing_of_the_reserve() {
-    let world = both(ServerOptions {
-        connections_max: 6,
-        reserve: 4,
-        ..ServerOptions::default()
-    });
+    let world = both(ServerOptions { connections_max: 6, reserve: 4, ..ServerOptions::default() });
     let mut seated = Vec::new();
     for listener in [OPEN, PROXY] {
         let mut client = world.connect_to(listener).await;
         client.ask("PING\r\n", "+PONG\r\n").await;
         seated.push(client);
     }
-    for request in [
-        "INFO sentinel\r\n",
-        "SENTINEL GET-MASTER-ADDR-BY-NAME x\r\n",
-        "RAFT.HELLO x\r\n",
-    ] {
+    for request in ["INFO sentinel\r\n", "SENTINEL GET-MASTER-ADDR-BY-NAME x\r\n", "RAFT.HELLO x\r\n"] {
         let mut client = world.connect_to(PROXY).await;
         client.ask(request, "-ERR max number of clients reached\r\n").await;
         client.expect_end().await;
@@ -195,12 +174,7 @@ async fn who_has_said_nothing_is_reset_by_a_drain_and_not_ended() {
 
 #[tokio::test]
 async fn who_is_turned_away_by_a_crowd_before_a_word_is_reset() {
-    let world = both(ServerOptions {
-        connections_max: 0,
-        reserve: 0,
-        over_limit_max: 1,
-        ..ServerOptions::default()
-    });
+    let world = both(ServerOptions { connections_max: 0, reserve: 0, over_limit_max: 1, ..ServerOptions::default() });
     let mut first = world.connect_to(PROXY).await;
     let mut second = world.connect_to(PROXY).await;
     assert_reset(&mut first).await;

@@ -14,10 +14,8 @@ use super::{Client, StandaloneServer};
 const LOOKUP: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME shard-1\r\n";
 const ADDRESS: &str = "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n";
 const LOADING: &str = "-LOADING This node has not caught up with its cluster yet\r\n";
-const OLD_PROXY: [&str; 2] = [
-    "*2\r\n$4\r\ninfo\r\n$8\r\nsentinel\r\n",
-    "*2\r\n$10\r\nPSUBSCRIBE\r\n$14\r\n+switch-master\r\n",
-];
+const OLD_PROXY: [&str; 2] =
+    ["*2\r\n$4\r\ninfo\r\n$8\r\nsentinel\r\n", "*2\r\n$10\r\nPSUBSCRIBE\r\n$14\r\n+switch-master\r\n"];
 /// What is held back for a second was not answered by then.
 const AT_ONCE: Duration = Duration::from_millis(700);
 
@@ -30,9 +28,7 @@ fn publish(world: &StandaloneServer, names: &[&str]) {
         role: NodeRole::Voter,
         labels: [].into(),
     };
-    let mut commands = vec![Command::Nodes {
-        nodes: (1..=3).map(|id| (id, node(id))).collect(),
-    }];
+    let mut commands = vec![Command::Nodes { nodes: (1..=3).map(|id| (id, node(id))).collect() }];
     for (name, port) in names.iter().zip(6379..) {
         commands.push(Command::Monitor {
             name: GroupName::new(name).unwrap(),
@@ -185,12 +181,7 @@ async fn only_the_old_proxy_gets_a_list_without_the_groups_that_it_cannot_read()
         assert_eq!(masters(&info), ["shard-1"]);
         assert_eq!(proxy.reply().await, confirmed);
     }
-    for request in [
-        "info sentinel\r\n",
-        "INFO sentinel\r\n",
-        "info\r\n",
-        "PING\r\ninfo sentinel\r\n",
-    ] {
+    for request in ["info sentinel\r\n", "INFO sentinel\r\n", "info\r\n", "PING\r\ninfo sentinel\r\n"] {
         let mut client = world.connect().await;
         client.send(format!("{request}PSUBSCRIBE *\r\n")).await;
         if request.starts_with("PING") {

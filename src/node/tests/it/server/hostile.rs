@@ -94,9 +94,7 @@ async fn many_large_arguments_are_refused_together() {
 async fn empty_requests_and_inline_commands_are_fine() {
     let world = StandaloneServer::start();
     let mut client = world.connect().await;
-    client
-        .ask("*0\r\n*-1\r\n\r\n\nPING\nping\r\n", "+PONG\r\n+PONG\r\n")
-        .await;
+    client.ask("*0\r\n*-1\r\n\r\n\nPING\nping\r\n", "+PONG\r\n+PONG\r\n").await;
     client.ask("ping \"a\\x20b\"\n", "$3\r\na b\r\n").await;
 }
 
@@ -125,18 +123,13 @@ async fn a_large_request_is_scanned_once() {
 
 #[tokio::test]
 async fn a_request_that_stays_incomplete_is_told_so() {
-    let world = StandaloneServer::with(ServerOptions {
-        partial_request_timeout_ms: 200,
-        ..ServerOptions::default()
-    });
+    let world = StandaloneServer::with(ServerOptions { partial_request_timeout_ms: 200, ..ServerOptions::default() });
     let mut idle = world.connect_seated().await;
     for half in ["*1\r\n$4\r\nPI", "PIN", "*", "*2\r\n$4\r\nPING\r\n"] {
         let mut client = world.connect().await;
         client.ask("PING\r\n", "+PONG\r\n").await;
         client.send(half).await;
-        client
-            .expect("-ERR Protocol error: request not complete after 200 ms\r\n")
-            .await;
+        client.expect("-ERR Protocol error: request not complete after 200 ms\r\n").await;
         client.expect_end().await;
     }
     idle.ask("PING\r\n", "+PONG\r\n").await;
@@ -154,10 +147,7 @@ async fn a_client_that_does_not_finish_its_tls_handshake_is_closed() {
     });
     let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = listener.with_tls(&tls.unwrap(), TlsPolicy::Required);
-    let options = ServerOptions {
-        handshake_ms: 200,
-        ..ServerOptions::default()
-    };
+    let options = ServerOptions { handshake_ms: 200, ..ServerOptions::default() };
     let world = StandaloneServer::on(vec![(listener, ListenerMode::Default)], options, 1 << 20);
     for beginning in ["", "\x16", "\x16\x03\x01"] {
         let mut client = world.connect().await;
@@ -182,9 +172,7 @@ async fn requests_before_the_bad_one_are_answered() {
     let world = StandaloneServer::start();
     let mut client = world.connect().await;
     client.send("PING\r\nPING x\r\n*x\r\nPING\r\n").await;
-    client
-        .expect("+PONG\r\n$1\r\nx\r\n-ERR Protocol error: invalid multibulk length\r\n")
-        .await;
+    client.expect("+PONG\r\n$1\r\nx\r\n-ERR Protocol error: invalid multibulk length\r\n").await;
     client.expect_end().await;
 }
 

@@ -74,9 +74,7 @@ async fn quit_answers_and_closes() {
 async fn who_says_no_more_is_answered_and_closed() {
     let mut world = StandaloneServer::start();
     let mut client = world.connect().await;
-    client
-        .send(format!("PING 1\r\n{MONITOR}{}", "PING 2\r\n".repeat(500)))
-        .await;
+    client.send(format!("PING 1\r\n{MONITOR}{}", "PING 2\r\n".repeat(500))).await;
     client.0.shutdown().await.unwrap();
     client.expect("$1\r\n1\r\n").await;
     let (_, answer) = world.writes.recv().await.unwrap();
@@ -102,13 +100,8 @@ async fn a_slow_reader_is_slowed_down_and_misses_nothing() {
     };
     let reads = async {
         // 40 MB are more than two kernels hold: the sender must stand still.
-        let read = tokio::time::timeout(LIMIT, standstill(&world))
-            .await
-            .expect("a standstill");
-        assert!(
-            read < 30_000_000,
-            "{read} bytes were read from somebody who does not read"
-        );
+        let read = tokio::time::timeout(LIMIT, standstill(&world)).await.expect("a standstill");
+        assert!(read < 30_000_000, "{read} bytes were read from somebody who does not read");
         let mut reply = format!("${}\r\n", payload.len()).into_bytes();
         reply.extend_from_slice(&payload);
         reply.extend_from_slice(b"\r\n");
@@ -130,9 +123,7 @@ async fn standstill(world: &StandaloneServer) -> u64 {
         let mut probe = world.connect_seated().await;
         probe.send("INFO stats\r\n").await;
         let info = probe.reply().await;
-        let line = info
-            .lines()
-            .find_map(|line| line.strip_prefix("total_net_input_bytes:"));
+        let line = info.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
         let read: u64 = line.unwrap().parse().unwrap();
         // A probe costs a few bytes itself.
         if before.is_some_and(|before| read < before + 1000) {
@@ -147,9 +138,7 @@ async fn a_drain_answers_what_was_read_and_closes_timed() {
     let mut world = StandaloneServer::start();
     let mut idle = world.connect_seated().await;
     let mut subscriber = world.connect().await;
-    subscriber
-        .ask("PSUBSCRIBE x\r\n", "*3\r\n$10\r\npsubscribe\r\n$1\r\nx\r\n:1\r\n")
-        .await;
+    subscriber.ask("PSUBSCRIBE x\r\n", "*3\r\n$10\r\npsubscribe\r\n$1\r\nx\r\n:1\r\n").await;
     let mut busy = world.connect().await;
     busy.send(format!("{MONITOR}PING\r\n")).await;
     let (_, answer) = world.writes.recv().await.unwrap();
@@ -195,14 +184,8 @@ async fn the_list_of_clients_is_up_to_date() {
     let list = first.reply().await;
     let lines: Vec<&str> = list.lines().collect();
     assert_eq!(lines.len(), 2, "{list}");
-    assert!(
-        lines[0].starts_with("id=1 ") && lines[0].contains(" name=one "),
-        "{list}"
-    );
-    assert!(
-        lines[1].starts_with("id=2 ") && lines[1].contains(" name=two "),
-        "{list}"
-    );
+    assert!(lines[0].starts_with("id=1 ") && lines[0].contains(" name=one "), "{list}");
+    assert!(lines[1].starts_with("id=2 ") && lines[1].contains(" name=two "), "{list}");
     drop(second);
     let asks = async {
         loop {
@@ -212,9 +195,7 @@ async fn the_list_of_clients_is_up_to_date() {
             }
         }
     };
-    tokio::time::timeout(LIMIT, asks)
-        .await
-        .expect("who is gone is not listed");
+    tokio::time::timeout(LIMIT, asks).await.expect("who is gone is not listed");
 }
 
 #[tokio::test]
@@ -222,9 +203,7 @@ async fn a_peer_gets_its_connection_with_every_byte() {
     let mut world = StandaloneServer::start();
     let mut client = world.connect().await;
     let behind = format!("*1\r\n${}\r\nhalf of something large", 32 << 20);
-    client
-        .send(format!("PING\r\n*2\r\n$10\r\nRAFT.HELLO\r\n$1\r\nx\r\n{behind}"))
-        .await;
+    client.send(format!("PING\r\n*2\r\n$10\r\nRAFT.HELLO\r\n$1\r\nx\r\n{behind}")).await;
     client.expect("+PONG\r\n").await;
     let (first, buffered, mut stream) = world.peers.recv().await.unwrap();
     assert_eq!(first.0, ["RAFT.HELLO", "x"]);

@@ -51,26 +51,16 @@ async fn replies_to_wrong_passwords_come_later_each_time_and_hold_back_nobody_el
     assert!(info.contains("acl_access_denied_auth:5\r\n"), "{info}");
     guesser.send("ACL LOG\r\n").await;
     let log = guesser.reply().await;
-    assert!(
-        log.starts_with("count :5 reason auth context toplevel object AUTH username joe "),
-        "{log}"
-    );
+    assert!(log.starts_with("count :5 reason auth context toplevel object AUTH username joe "), "{log}");
 }
 
 #[tokio::test]
 async fn idle_connections_end_with_their_user_or_their_channel() {
     let world = StandaloneServer::start();
-    publish(
-        &world,
-        vec![set("joe", "on >x +@all &a*"), set("ann", "on >x +@all &a*")],
-    );
-    let (mut joe, mut ann, mut idle) = (
-        log_in(&world, "joe").await,
-        log_in(&world, "ann").await,
-        log_in(&world, "ann").await,
-    );
-    ann.ask("SUBSCRIBE ab\r\n", "*3\r\n$9\r\nsubscribe\r\n$2\r\nab\r\n:1\r\n")
-        .await;
+    publish(&world, vec![set("joe", "on >x +@all &a*"), set("ann", "on >x +@all &a*")]);
+    let (mut joe, mut ann, mut idle) =
+        (log_in(&world, "joe").await, log_in(&world, "ann").await, log_in(&world, "ann").await);
+    ann.ask("SUBSCRIBE ab\r\n", "*3\r\n$9\r\nsubscribe\r\n$2\r\nab\r\n:1\r\n").await;
     // Another password, and more channels: all stay.
     publish(&world, vec![set("joe", "resetpass >y"), set("ann", "off &b")]);
     joe.ask("PING\r\n", "+PONG\r\n").await;
@@ -90,15 +80,11 @@ async fn who_deletes_its_own_user_is_answered_before_the_connection_ends() {
     let mut joe = log_in(&world, "joe").await;
     joe.send("ACL DELUSER joe\r\nSHUTDOWN\r\n").await;
     let (write, answer) = world.writes.recv().await.expect("the write");
-    let cfgserver_protocol::Write::Command(command) = write else {
-        panic!("{write:?}")
-    };
+    let cfgserver_protocol::Write::Command(command) = write else { panic!("{write:?}") };
     publish(&world, vec![command]);
     let revision = world.board.state().revision();
     let outcome = cfgserver_state::CommandOutcome::Count(1);
-    answer
-        .send(Ok(cfgserver_protocol::WriteReply::Outcome { outcome, revision }))
-        .unwrap();
+    answer.send(Ok(cfgserver_protocol::WriteReply::Outcome { outcome, revision })).unwrap();
     joe.expect(":1\r\n").await;
     joe.expect_end().await;
 }
@@ -113,9 +99,7 @@ async fn a_subscription_from_before_the_users_were_known_ends_when_a_password_is
     };
     ready(false);
     let mut early = world.connect().await;
-    early
-        .ask("SUBSCRIBE a\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n")
-        .await;
+    early.ask("SUBSCRIBE a\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n").await;
     let mut login = world.connect().await;
     login.send("AUTH x\r\n").await;
     publish(&world, vec![set("default", "resetpass >x")]);
@@ -164,10 +148,7 @@ async fn a_long_request_may_follow_the_login_in_one_write() {
 #[tokio::test]
 async fn clients_without_a_password_share_one_bound_that_spares_small_requests_and_other_users() {
     const FULL: &str = "-ERR Clients without a password have used up their memory on this node: log in, or try again";
-    let world = StandaloneServer::with(ServerOptions {
-        restricted_bytes_max: 10 << 10,
-        ..ServerOptions::default()
-    });
+    let world = StandaloneServer::with(ServerOptions { restricted_bytes_max: 10 << 10, ..ServerOptions::default() });
     publish(&world, vec![set("joe", "on >x +ping"), set("default", "off")]);
     let word = "x".repeat(12_000);
     let (unfinished, rest) = (format!("*3\r\n$4\r\nPING\r\n$12000\r\n{word}\r\n"), "$1\r\nx\r\n");
@@ -181,8 +162,7 @@ async fn clients_without_a_password_share_one_bound_that_spares_small_requests_a
     assert_eq!(refusal, FULL);
 
     let mut joe = log_in(&world, "joe").await;
-    joe.ask(format!("PING {word}\r\n"), format!("$12000\r\n{word}\r\n"))
-        .await;
+    joe.ask(format!("PING {word}\r\n"), format!("$12000\r\n{word}\r\n")).await;
     holder.send(rest).await;
     holder.expect("-NOAUTH Authentication required.\r\n").await;
     // Its memory is free again.

@@ -98,10 +98,7 @@ impl DataDirImage {
     fn store(&self) -> io::Result<MemoryStore> {
         let store = MemoryStore::new();
         store.append(self.log.clone(), Box::new(drop))?;
-        let record = |(key, value): &(Vec<u8>, Vec<u8>)| StateRecord {
-            key: key.clone(),
-            value: Some(value.clone()),
-        };
+        let record = |(key, value): &(Vec<u8>, Vec<u8>)| StateRecord { key: key.clone(), value: Some(value.clone()) };
         let records: Vec<StateRecord> = self.records.iter().map(record).collect();
         let metas = self.metas.iter().map(|(meta, value)| (*meta, value.clone()));
         store.write_state(&records, metas.collect())?;
@@ -165,10 +162,7 @@ fn good() -> &'static DataDirImage {
                 apply(&mut state, entry);
             }
         }
-        let pairs = state
-            .all_records()
-            .into_iter()
-            .filter_map(|record| Some((record.key, record.value?)));
+        let pairs = state.all_records().into_iter().filter_map(|record| Some((record.key, record.value?)));
         let records: Vec<(Vec<u8>, Vec<u8>)> = pairs.collect();
         let nodes = BTreeMap::from([(1, node())]);
         let membership = Membership::new(vec![[1].into()], nodes).expect("a voter that is a node");
@@ -176,10 +170,7 @@ fn good() -> &'static DataDirImage {
         let last = Some(log_id(APPLIED));
         let bytes = |(key, value): &(Vec<u8>, Vec<u8>)| (Bytes::from(key.clone()), Bytes::from(value.clone()));
         let snapshot = SnapshotRecord {
-            meta: SnapshotMeta {
-                last_log_id: last,
-                last_membership: membership.clone(),
-            },
+            meta: SnapshotMeta { last_log_id: last, last_membership: membership.clone() },
             data: encode(&records.iter().map(bytes).collect::<Vec<_>>()).into(),
         };
         let identity = NodeIdentity {
@@ -199,10 +190,6 @@ fn good() -> &'static DataDirImage {
             (MetaKey::Identity, encode(&identity)),
         ]);
         let kept = log.iter().filter(|entry| entry.log_id.index >= FIRST);
-        DataDirImage {
-            metas,
-            log: kept.map(|entry| (entry.log_id.index, encode(entry))).collect(),
-            records,
-        }
+        DataDirImage { metas, log: kept.map(|entry| (entry.log_id.index, encode(entry))).collect(), records }
     })
 }

@@ -11,10 +11,7 @@ use openraft::EntryPayload;
 use crate::consensus::types::{LogEntry, LogId};
 
 pub(super) fn address(port: u16) -> Address {
-    Address {
-        ip: [10, 0, 0, 1].into(),
-        port,
-    }
+    Address { ip: [10, 0, 0, 1].into(), port }
 }
 
 #[expect(clippy::expect_used, reason = "literals of this file")]
@@ -39,10 +36,7 @@ pub(super) fn node() -> Node {
 }
 
 pub(super) fn log_id(index: u64) -> LogId {
-    LogId {
-        leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(1),
-        index,
-    }
+    LogId { leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(1), index }
 }
 
 /// Returns a populated sample state, and the log that produced it.
@@ -50,10 +44,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
     static USED: OnceLock<(State, Vec<LogEntry>)> = OnceLock::new();
     USED.get_or_init(|| {
         let run_id = RunId::new("a".repeat(40));
-        let lineage = Some(Lineage {
-            replid: "b".repeat(40).into(),
-            replid2: Some("d".repeat(40).into()),
-        });
+        let lineage = Some(Lineage { replid: "b".repeat(40).into(), replid2: Some("d".repeat(40).into()) });
         let member = Member {
             run_id: Some(run_id.clone()),
             lineage: lineage.clone(),
@@ -70,11 +61,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
         };
         let group = GroupId(1);
         let (candidate, epoch) = (address(2), 1);
-        let proof = SwitchProof {
-            run_id: run_id.clone(),
-            lineage,
-            fork: None,
-        };
+        let proof = SwitchProof { run_id: run_id.clone(), lineage, fork: None };
         let commands = [
             Command::Found {
                 protected: false,
@@ -82,16 +69,10 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 level: 0,
                 cluster: ClusterId("cluster".into()),
             },
-            Command::Nodes {
-                nodes: [(1, node())].into(),
-            },
+            Command::Nodes { nodes: [(1, node())].into() },
             monitor("orders", 1),
             monitor("carts", 5),
-            Command::Learn {
-                group,
-                on: 3,
-                members: [(candidate, member)].into(),
-            },
+            Command::Learn { group, on: 3, members: [(candidate, member)].into() },
             Command::OpenFailover {
                 group,
                 on: 5,
@@ -103,12 +84,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 check: Default::default(),
                 gap_ms: None,
             },
-            Command::CompletePromotion {
-                group,
-                on: 6,
-                epoch,
-                proof,
-            },
+            Command::CompletePromotion { group, on: 6, epoch, proof },
         ];
         let mut state = State::default();
         let mut log = Vec::new();
@@ -116,10 +92,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
             let entry = Entry::new(command, Timestamp(1_000 * index as u64));
             let applied = apply(&mut state, &entry);
             assert!(matches!(applied.outcome, CommandOutcome::Done { .. }), "{applied:?}");
-            log.push(LogEntry {
-                log_id: log_id(index as u64 + 1),
-                payload: EntryPayload::Normal(entry),
-            });
+            log.push(LogEntry { log_id: log_id(index as u64 + 1), payload: EntryPayload::Normal(entry) });
         }
         (state, log)
     })

@@ -8,9 +8,7 @@ use super::*;
 
 /// The corpus of a target, through it.
 fn replay(name: &str, target: fn(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../tests/fuzz/corpus")
-        .join(name);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz/corpus").join(name);
     let mut count = 0;
     for file in std::fs::read_dir(&folder).unwrap() {
         target(&std::fs::read(file.unwrap().path()).unwrap());
@@ -34,10 +32,7 @@ fn a_whole_directory_is_read() {
 
 fn damaged(bytes: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
     let place = any::<prop::sample::Index>();
-    let odd = prop_oneof![
-        any::<u8>(),
-        prop::sample::select(vec![0xc0, 0xc6, 0xdb, 0xdd, 0xdf, 0xff, 0])
-    ];
+    let odd = prop_oneof![any::<u8>(), prop::sample::select(vec![0xc0, 0xc6, 0xdb, 0xdd, 0xdf, 0xff, 0])];
     let change = (place, odd, 0..3_u8);
     prop::collection::vec(change, 1..4).prop_map(move |changes| {
         let mut bytes = bytes.clone();

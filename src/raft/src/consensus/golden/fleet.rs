@@ -23,11 +23,8 @@ fn pool_config() -> PoolConfig {
         distribution: Distribution::Ketama,
         hash_tag: Some(HashTag::new("{}").unwrap()),
     };
-    let server = |text: &str, weight| PoolServer {
-        name: ServerName::new(text).unwrap(),
-        weight,
-        group: name("orders"),
-    };
+    let server =
+        |text: &str, weight| PoolServer { name: ServerName::new(text).unwrap(), weight, group: name("orders") };
     let mut config = PoolConfig::new(rules, vec![server("server1", 1), server("server2", 3)]);
     config.reads.read_replicas = true;
     config
@@ -66,20 +63,11 @@ fn pool_with_a_home() -> Pool {
 
 pub(super) fn read_commands() -> [Command; 2] {
     let groups = BTreeMap::from([(name("orders"), BTreeSet::from([v4(1), v6()]))]);
-    let reads = Some(ReadOverride {
-        serves: false,
-        until: Some(Timestamp(1_700_000_000_000)),
-        reason: "a backup".into(),
-    });
+    let reads =
+        Some(ReadOverride { serves: false, until: Some(Timestamp(1_700_000_000_000)), reason: "a backup".into() });
     [
-        Command::SetReadable {
-            pools: BTreeMap::from([(pool().name, groups)]),
-        },
-        Command::OverrideReads {
-            name: name("orders"),
-            address: v4(1),
-            reads,
-        },
+        Command::SetReadable { pools: BTreeMap::from([(pool().name, groups)]) },
+        Command::OverrideReads { name: name("orders"), address: v4(1), reads },
     ]
 }
 
@@ -100,34 +88,15 @@ pub(super) fn proxy_requests() -> [ProxyRequest; 6] {
         routing: Default::default(),
         requests: BTreeMap::new(),
     };
-    let seen = ObservedProxy {
-        report: report.clone(),
-        age_ms: 70_000,
-        by: None,
-    };
-    let handed_over = ObservedProxy {
-        by: Some(1),
-        ..seen.clone()
-    };
+    let seen = ObservedProxy { report: report.clone(), age_ms: 70_000, by: None };
+    let handed_over = ObservedProxy { by: Some(1), ..seen.clone() };
     [
-        ProxyRequest::Seen {
-            node: 2,
-            proxies: vec![seen],
-            is_first: false,
-        },
+        ProxyRequest::Seen { node: 2, proxies: vec![seen], is_first: false },
         ProxyRequest::Restart(report),
-        ProxyRequest::List {
-            pool: Some(pool().name),
-        },
-        ProxyRequest::Seen {
-            node: 2,
-            proxies: vec![handed_over],
-            is_first: false,
-        },
+        ProxyRequest::List { pool: Some(pool().name) },
+        ProxyRequest::Seen { node: 2, proxies: vec![handed_over], is_first: false },
         ProxyRequest::News { node: 2 },
-        ProxyRequest::Forget {
-            address: "10.1.9.4:22121".to_owned(),
-        },
+        ProxyRequest::Forget { address: "10.1.9.4:22121".to_owned() },
     ]
 }
 
@@ -148,12 +117,7 @@ pub(super) fn with_own_settings(mut group: Group) -> Group {
 }
 
 fn applied_group() -> AppliedGroup {
-    AppliedGroup {
-        instances: vec![v4(1), v6()],
-        own: own_settings(),
-        observed: true,
-        ..AppliedGroup::default()
-    }
+    AppliedGroup { instances: vec![v4(1), v6()], own: own_settings(), observed: true, ..AppliedGroup::default() }
 }
 
 fn applied_file() -> AppliedFile {
@@ -173,21 +137,12 @@ pub(super) fn change() -> FleetChange {
         own: vec![Setting::DownAfterMs(5_000)].into(),
     };
     let pool = |text: &str| PoolName::new(text).unwrap();
-    let changed = PoolChange {
-        on: 280,
-        config: Some(Arc::new(pool_config())),
-    };
-    let own_change = OwnSettingsChange {
-        on: 290,
-        settings: own_settings().settings,
-        redis: Some(own_settings().redis),
-    };
+    let changed = PoolChange { on: 280, config: Some(Arc::new(pool_config())) };
+    let own_change =
+        OwnSettingsChange { on: 290, settings: own_settings().settings, redis: Some(own_settings().redis) };
     FleetChange {
         groups: BTreeMap::from([(name("orders"), new)]),
-        pools: BTreeMap::from([
-            (pool("sigma"), changed),
-            (pool("tau"), PoolChange { on: 3, config: None }),
-        ]),
+        pools: BTreeMap::from([(pool("sigma"), changed), (pool("tau"), PoolChange { on: 3, config: None })]),
         pool_settings: BTreeMap::from([(pool("sigma"), own_settings())]),
         settings: BTreeMap::from([(name("users"), own_change)]),
         removed: BTreeMap::from([(name("old"), 7)]),
@@ -210,10 +165,7 @@ pub(super) fn request() -> FleetRequest {
             zones: applied_file().zones,
             regions: applied_file().regions,
             pools: BTreeMap::from([(pool().name, pool_config())]),
-            groups: BTreeMap::from([(
-                name("orders"),
-                FleetGroup::new(instances.into_iter().map(Into::into), own),
-            )]),
+            groups: BTreeMap::from([(name("orders"), FleetGroup::new(instances.into_iter().map(Into::into), own))]),
             defaults: own_settings(),
             pool_settings: BTreeMap::from([(pool().name, own_settings())]),
             redis_clusters: BTreeMap::new(),
@@ -238,41 +190,18 @@ pub(super) fn request() -> FleetRequest {
 #[test]
 fn records_of_pools_keep_their_bytes() {
     let mut book = Book::new("pools.txt", "Records of pools and of what apply has set: MessagePack.");
-    let header = StateHeader {
-        fleet: Some(Arc::new(applied_file())),
-        ..header()
-    };
+    let header = StateHeader { fleet: Some(Arc::new(applied_file())), ..header() };
     let key = |kind: &[u8]| [kind, &7_u64.to_be_bytes()].concat();
     let rollouts = super::rollout::records();
     let records = [
         ("header", b"h".to_vec(), rmp_serde::to_vec_named(&header).unwrap()),
         ("group", key(b"g"), rmp_serde::to_vec_named(&group()).unwrap()),
         ("pool", b"psigma".to_vec(), rmp_serde::to_vec_named(&pool()).unwrap()),
-        (
-            "pool with replicas for reads",
-            b"ptau".to_vec(),
-            rmp_serde::to_vec_named(&pool_with_reads()).unwrap(),
-        ),
-        (
-            "pool with clients",
-            b"pupsilon".to_vec(),
-            rmp_serde::to_vec_named(&pool_with_clients()).unwrap(),
-        ),
-        (
-            "pool with a home",
-            b"pphi".to_vec(),
-            rmp_serde::to_vec_named(&pool_with_a_home()).unwrap(),
-        ),
-        (
-            "applied to a group",
-            key(b"a"),
-            rmp_serde::to_vec_named(&applied_group()).unwrap(),
-        ),
-        (
-            "roll-out",
-            b"r".to_vec(),
-            rmp_serde::to_vec_named(&rollouts[2]).unwrap(),
-        ),
+        ("pool with replicas for reads", b"ptau".to_vec(), rmp_serde::to_vec_named(&pool_with_reads()).unwrap()),
+        ("pool with clients", b"pupsilon".to_vec(), rmp_serde::to_vec_named(&pool_with_clients()).unwrap()),
+        ("pool with a home", b"pphi".to_vec(), rmp_serde::to_vec_named(&pool_with_a_home()).unwrap()),
+        ("applied to a group", key(b"a"), rmp_serde::to_vec_named(&applied_group()).unwrap()),
+        ("roll-out", b"r".to_vec(), rmp_serde::to_vec_named(&rollouts[2]).unwrap()),
     ];
     for (name, key, value) in records.iter().filter(|(name, ..)| *name != "group") {
         let again = |bytes: &[u8]| {
@@ -280,29 +209,16 @@ fn records_of_pools_keep_their_bytes() {
             let others = others.map(|(_, key, value)| (key.clone(), value.clone()));
             let state = State::from_records(others.chain([(key.clone(), bytes.to_vec())]));
             let written = state.map_err(std::io::Error::other)?.all_records();
-            Ok(written
-                .into_iter()
-                .find(|record| record.key == *key)
-                .unwrap()
-                .value
-                .unwrap())
+            Ok(written.into_iter().find(|record| record.key == *key).unwrap().value.unwrap())
         };
         book.bytes(&format!("{name}, key"), key);
         book.record(name, 0, value, again);
     }
-    let named = AppliedGroup {
-        hosts: BTreeMap::from([(v4(1), host())]),
-        ..applied_group()
-    };
+    let named = AppliedGroup { hosts: BTreeMap::from([(v4(1), host())]), ..applied_group() };
     let again = |bytes: &[u8]| {
         let applied: AppliedGroup = decode_exact(bytes).map_err(std::io::Error::other)?;
         Ok(rmp_serde::to_vec_named(&applied).unwrap())
     };
-    book.record(
-        "applied with a host name",
-        0,
-        &rmp_serde::to_vec_named(&named).unwrap(),
-        again,
-    );
+    book.record("applied with a host name", 0, &rmp_serde::to_vec_named(&named).unwrap(), again);
     book.close();
 }

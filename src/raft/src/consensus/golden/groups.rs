@@ -47,10 +47,7 @@ pub(super) fn durability() -> Durability {
 pub(super) fn with_confirmed_writes(mut group: Group) -> Group {
     group.config.confirming_replicas = 2;
     group.durability = Some(Arc::new(durability()));
-    group
-        .failover
-        .iter_mut()
-        .for_each(|failover| failover.check = DurabilityCheck::Recovery);
+    group.failover.iter_mut().for_each(|failover| failover.check = DurabilityCheck::Recovery);
     group
 }
 
@@ -72,11 +69,7 @@ pub(super) fn group() -> Group {
     Group {
         id: GroupId(7),
         name: name("orders"),
-        monitored: OriginalMonitorArgs {
-            host: None,
-            address: v4(1),
-            quorum: 2,
-        },
+        monitored: OriginalMonitorArgs { host: None, address: v4(1), quorum: 2 },
         own: GroupOverrides::default(),
         config: GroupConfig {
             auth_user: "user".to_owned(),
@@ -113,11 +106,7 @@ pub(super) fn group() -> Group {
             check: Default::default(),
             gap_ms: None,
         }),
-        outage: Some(Outage {
-            since: at,
-            votes: 2,
-            silent_ms: Some(1_000),
-        }),
+        outage: Some(Outage { since: at, votes: 2, silent_ms: Some(1_000) }),
         switches: vec![Switch {
             revision: 290,
             from: v4(1),
@@ -126,10 +115,7 @@ pub(super) fn group() -> Group {
             epoch: 70_000,
             at,
             automatic: true,
-            fork: Some(Fork {
-                replid: "f".repeat(40).into(),
-                first: 101,
-            }),
+            fork: Some(Fork { replid: "f".repeat(40).into(), first: 101 }),
             from_run_id: Some(run_id('b')),
             to_run_id: None,
             to_replid: None,
@@ -149,9 +135,8 @@ pub(super) fn group() -> Group {
 pub(super) fn undoing(mut group: Group) -> Group {
     if let Some(failover) = &mut group.failover {
         failover.kind = FailoverKind::Coordinated;
-        failover.stage = FailoverStage::Undo {
-            fault: FailoverAbortReason::Primary("did not step down in time".into()),
-        };
+        failover.stage =
+            FailoverStage::Undo { fault: FailoverAbortReason::Primary("did not step down in time".into()) };
     }
     group
 }

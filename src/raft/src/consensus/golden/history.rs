@@ -27,12 +27,7 @@ pub(super) fn by() -> RequestedBy {
 
 /// A cluster that a node of this version founds.
 pub(super) fn found() -> Command {
-    Command::Found {
-        protected: false,
-        defaults: Default::default(),
-        cluster: ClusterId("0011".into()),
-        level: 3,
-    }
+    Command::Found { protected: false, defaults: Default::default(), cluster: ClusterId("0011".into()), level: 3 }
 }
 
 #[test]
@@ -48,10 +43,7 @@ fn initial_defaults_keep_their_bytes() {
         level: 10,
     };
     super::record(&mut book, "found", &super::values::normal(found));
-    let header = StateHeader {
-        initial_defaults: InitialDefaults::recommended().up_to_level(10),
-        ..header()
-    };
+    let header = StateHeader { initial_defaults: InitialDefaults::recommended().up_to_level(10), ..header() };
     super::record(&mut book, "header", &header);
     book.close();
 }
@@ -73,10 +65,7 @@ fn the_time_for_a_busy_primary_and_failed_rewrites_keep_their_bytes() {
     let settings = [cfgserver_model::Setting::Outside, cfgserver_model::Setting::SomeOutside]
         .map(|setting| setting(outside.clone()));
     super::record(&mut book, "outside addresses", &settings.to_vec());
-    let of_node = cfgserver_state::SharedSetting::OutsideAddress {
-        node: 2,
-        address: "db.example:26380".to_owned(),
-    };
+    let of_node = cfgserver_state::SharedSetting::OutsideAddress { node: 2, address: "db.example:26380".to_owned() };
     super::record(&mut book, "outside address of a node", &of_node);
     super::record(&mut book, "group", &group);
     book.close();
@@ -88,33 +77,17 @@ fn start_fences_and_local_protection_keep_their_bytes() {
         "fences.txt",
         "Start fences, the verdict on confirmed writes, and protect-local: a format byte, then MessagePack.",
     );
-    let fence = StartFence {
-        process: run_id('a'),
-        is_saved: true,
-        rewrites: Some(3),
-    };
-    let fenced = Durability {
-        fences: BTreeMap::from([(v4(1), fence)]),
-        covered: [v4(3)].into(),
-        ..super::groups::durability()
-    };
+    let fence = StartFence { process: run_id('a'), is_saved: true, rewrites: Some(3) };
+    let fenced =
+        Durability { fences: BTreeMap::from([(v4(1), fence)]), covered: [v4(3)].into(), ..super::groups::durability() };
     super::record(&mut book, "durability", &fenced);
-    for (name, verdict) in [
-        ("lost-none", ConfirmedLoss::None),
-        ("lost-possible", ConfirmedLoss::Possible),
-    ] {
-        let lost = LostWrites {
-            confirmed: Some(verdict),
-            ..lost_writes()
-        };
+    for (name, verdict) in [("lost-none", ConfirmedLoss::None), ("lost-possible", ConfirmedLoss::Possible)] {
+        let lost = LostWrites { confirmed: Some(verdict), ..lost_writes() };
         super::record(&mut book, name, &lost);
     }
     let settings = vec![SharedSetting::ProtectLocal(true)];
     super::record(&mut book, "share", &super::values::normal(Command::Share { settings }));
-    let shared = SharedSettings {
-        protect_local: true,
-        ..SharedSettings::default()
-    };
+    let shared = SharedSettings { protect_local: true, ..SharedSettings::default() };
     super::record(&mut book, "header", &StateHeader { shared, ..header() });
     book.close();
 }
@@ -148,44 +121,19 @@ fn switched() -> HistoryEvent {
 
 #[test]
 fn records_of_the_history_keep_their_bytes() {
-    let mut book = Book::new(
-        "history.txt",
-        "Records of the history, and what names their authors: MessagePack.",
-    );
+    let mut book = Book::new("history.txt", "Records of the history, and what names their authors: MessagePack.");
     let at = Timestamp(1_700_000_000_000);
-    let file = AppliedFile {
-        files: vec!["fleet.toml".to_owned()],
-        at: Some(at),
-        by: by(),
-        ..AppliedFile::default()
-    };
-    let header = StateHeader {
-        level: 3,
-        founded: 3,
-        fleet: Some(Arc::new(file)),
-        ..header()
-    };
+    let file = AppliedFile { files: vec!["fleet.toml".to_owned()], at: Some(at), by: by(), ..AppliedFile::default() };
+    let header = StateHeader { level: 3, founded: 3, fleet: Some(Arc::new(file)), ..header() };
     let mut planned = group();
     if let Some(failover) = &mut planned.failover {
         failover.by = by();
     }
     let key = |kind: &[u8], number: u64| [kind, &number.to_be_bytes()].concat();
-    let record = |what| {
-        rmp_serde::to_vec_named(&HistoryRecord {
-            at,
-            date: None,
-            by: by(),
-            what,
-        })
-        .unwrap()
-    };
+    let record = |what| rmp_serde::to_vec_named(&HistoryRecord { at, date: None, by: by(), what }).unwrap();
     let records = [
         ("header", b"h".to_vec(), rmp_serde::to_vec_named(&header).unwrap()),
-        (
-            "group in a planned failover",
-            key(b"g", 7),
-            rmp_serde::to_vec_named(&planned).unwrap(),
-        ),
+        ("group in a planned failover", key(b"g", 7), rmp_serde::to_vec_named(&planned).unwrap()),
         ("change", key(b"y", 280), record(changed())),
         ("switch", key(b"y", 290), record(switched())),
     ];
@@ -207,16 +155,8 @@ pub(super) fn lost_writes() -> LostWrites {
     LostWrites {
         instance: v4(1),
         at: Timestamp(1_700_000_000_000),
-        loss: WriteLoss::Counted(LossCount {
-            writes: 7,
-            keys: 5,
-            bytes: 924,
-            at_least: false,
-        }),
-        saved: Some(NodeLostWritesFile {
-            node: 2,
-            file: "orders.10.0.0.1-6379.101.resp".into(),
-        }),
+        loss: WriteLoss::Counted(LossCount { writes: 7, keys: 5, bytes: 924, at_least: false }),
+        saved: Some(NodeLostWritesFile { node: 2, file: "orders.10.0.0.1-6379.101.resp".into() }),
         kept: None,
         switch: Some(70),
         run_id: None,

@@ -17,72 +17,35 @@ fn pool(name: &str) -> PoolName {
 }
 
 fn check() -> StreamCheck {
-    StreamCheck {
-        pools: BTreeSet::from([pool("sigma")]),
-        until: Timestamp(EPOCH),
-    }
+    StreamCheck { pools: BTreeSet::from([pool("sigma")]), until: Timestamp(EPOCH) }
 }
 
 pub(super) fn commands() -> Vec<Command> {
     let name = || pool("carts");
     let changes = [
-        JoinedChange::Decide {
-            names: BTreeSet::from([name()]),
-            region: "nj".to_owned(),
-        },
-        JoinedChange::Fill {
-            name: name(),
-            pool: pool("carts-nj"),
-        },
-        JoinedChange::Filled {
-            name: name(),
-            epoch: EPOCH,
-        },
+        JoinedChange::Decide { names: BTreeSet::from([name()]), region: "nj".to_owned() },
+        JoinedChange::Fill { name: name(), pool: pool("carts-nj") },
+        JoinedChange::Filled { name: name(), epoch: EPOCH },
         JoinedChange::Compare { name: name() },
         JoinedChange::Big { name: name() },
-        JoinedChange::Served {
-            name: name(),
-            compare: EPOCH,
-            big: 0,
-        },
+        JoinedChange::Served { name: name(), compare: EPOCH, big: 0 },
         JoinedChange::Check(Some(check())),
         JoinedChange::Keepers(BTreeSet::from([v4(9)])),
     ];
     let sides = Some(["bj", "nj"].map(|region| (pool(&format!("carts-{region}")), region.to_owned())));
     let change = Box::new(FleetChange {
         joined: BTreeMap::from([
-            (
-                name(),
-                AppliedJoined {
-                    on: 0,
-                    sides,
-                    fill: Some(1),
-                },
-            ),
-            (
-                pool("old"),
-                AppliedJoined {
-                    on: 7,
-                    sides: None,
-                    fill: None,
-                },
-            ),
+            (name(), AppliedJoined { on: 0, sides, fill: Some(1) }),
+            (pool("old"), AppliedJoined { on: 7, sides: None, fill: None }),
         ]),
         ..FleetChange::default()
     });
-    changes
-        .map(Command::Joined)
-        .into_iter()
-        .chain([Command::ApplyFleet { change }])
-        .collect()
+    changes.map(Command::Joined).into_iter().chain([Command::ApplyFleet { change }]).collect()
 }
 
 #[test]
 fn records_and_requests_of_joined_pools_keep_their_bytes() {
-    let mut book = Book::new(
-        "joined.txt",
-        "The header with joined pools, and requests about them: MessagePack.",
-    );
+    let mut book = Book::new("joined.txt", "The header with joined pools, and requests about them: MessagePack.");
     let pools = [pool("carts-bj"), pool("carts-nj")];
     let joined = JoinedPair {
         pools: pools.clone(),
@@ -112,20 +75,14 @@ fn records_and_requests_of_joined_pools_keep_their_bytes() {
         ("fill", JoinedAction::Fill(pool("carts-nj"))),
         ("check", JoinedAction::Check(60_000)),
     ] {
-        let request = PlannedRequest::Joined(JoinedRequest {
-            name: Some(pool("carts")),
-            action,
-        });
+        let request = PlannedRequest::Joined(JoinedRequest { name: Some(pool("carts")), action });
         book.bytes(title, &rmp_serde::to_vec_named(&request).unwrap());
     }
     let mut request = FleetRequest::default();
     request.fleet.joined.insert(pool("carts"), pools);
     request.fill.push(pool("carts-nj"));
     book.bytes("fleet", &rmp_serde::to_vec_named(&request).unwrap());
-    let flush = PlannedRequest::Joined(JoinedRequest {
-        name: Some(pool("carts")),
-        action: JoinedAction::Flush,
-    });
+    let flush = PlannedRequest::Joined(JoinedRequest { name: Some(pool("carts")), action: JoinedAction::Flush });
     book.bytes("flush", &rmp_serde::to_vec_named(&flush).unwrap());
     let name = pool("carts");
     for (title, change) in [

@@ -38,47 +38,27 @@ pub(super) fn commands() -> Vec<Command> {
         PlannedWorkChange::Drain(Box::new(new)),
         PlannedWorkChange::HostReady { host, on },
         PlannedWorkChange::EndDrain { host, on: Some(on) },
-        PlannedWorkChange::KeepPrimaries {
-            host,
-            groups: BTreeMap::from([(GroupId(7), "it left the group".into())]),
-        },
-        PlannedWorkChange::Wish {
-            groups: BTreeMap::from([(GroupId(7), Some(primary_wish())), (GroupId(8), None)]),
-        },
-        PlannedWorkChange::TakeOver {
-            lost: "bj".to_owned(),
-            takeover: takeover(),
-        },
+        PlannedWorkChange::KeepPrimaries { host, groups: BTreeMap::from([(GroupId(7), "it left the group".into())]) },
+        PlannedWorkChange::Wish { groups: BTreeMap::from([(GroupId(7), Some(primary_wish())), (GroupId(8), None)]) },
+        PlannedWorkChange::TakeOver { lost: "bj".to_owned(), takeover: takeover() },
         PlannedWorkChange::ForgetDrain { host, on: None },
     ];
     let planned = changes.into_iter().map(|change| Command::Planned { change });
     let stays = Command::Set {
         name: name("orders"),
-        settings: vec![
-            Setting::FailoverRegion(FailoverRegion::Same),
-            Setting::ReplicasListed(ReplicasListed::Near),
-        ],
+        settings: vec![Setting::FailoverRegion(FailoverRegion::Same), Setting::ReplicasListed(ReplicasListed::Near)],
     };
-    let waits = Command::Set {
-        name: name("orders"),
-        settings: [Some(30_000), None].map(Setting::AcceptLossAfterMs).into(),
-    };
+    let waits =
+        Command::Set { name: name("orders"), settings: [Some(30_000), None].map(Setting::AcceptLossAfterMs).into() };
     planned.chain(members_commands()).chain([stays, waits]).collect()
 }
 
 fn takeover() -> RegionTakeover {
-    RegionTakeover {
-        to: "nj".to_owned(),
-        until: END,
-    }
+    RegionTakeover { to: "nj".to_owned(), until: END }
 }
 
 fn joining() -> JoiningInstance {
-    JoiningInstance {
-        run_id: run_id('b'),
-        may_discard: true,
-        copies: true,
-    }
+    JoiningInstance { run_id: run_id('b'), may_discard: true, copies: true }
 }
 
 fn members_commands() -> Vec<Command> {
@@ -91,47 +71,23 @@ fn members_commands() -> Vec<Command> {
     };
     let changes = vec![
         MembersChange::Want(new.clone()),
-        MembersChange::Restarted {
-            on,
-            address,
-            run_id: run_id('b'),
-        },
-        MembersChange::Joined {
-            on,
-            address,
-            member: Box::default(),
-        },
+        MembersChange::Restarted { on, address, run_id: run_id('b') },
+        MembersChange::Joined { on, address, member: Box::default() },
         MembersChange::Left { on, address },
-        MembersChange::Hold {
-            on,
-            why: "two copies broke off".into(),
-            copying: BTreeSet::from([address]),
-        },
+        MembersChange::Hold { on, why: "two copies broke off".into(), copying: BTreeSet::from([address]) },
         MembersChange::Resume,
         MembersChange::Cancel,
         MembersChange::Forget { address },
-        MembersChange::TakeBack {
-            address,
-            member: Box::default(),
-        },
+        MembersChange::TakeBack { address, member: Box::default() },
     ];
-    let changes = changes.into_iter().map(|change| Command::Planned {
-        change: PlannedWorkChange::Members { group, change },
-    });
-    let change = Box::new(FleetChange {
-        members: BTreeMap::from([(name("orders"), new)]),
-        ..FleetChange::default()
-    });
+    let changes =
+        changes.into_iter().map(|change| Command::Planned { change: PlannedWorkChange::Members { group, change } });
+    let change = Box::new(FleetChange { members: BTreeMap::from([(name("orders"), new)]), ..FleetChange::default() });
     changes.chain([Command::ApplyFleet { change }]).collect()
 }
 
 fn membership() -> Membership {
-    let former = FormerMember {
-        run_id: Some(run_id('c')),
-        lineage: None,
-        was_member: true,
-        at: END,
-    };
+    let former = FormerMember { run_id: Some(run_id('c')), lineage: None, was_member: true, at: END };
     Membership {
         version: 290,
         since: END,
@@ -151,10 +107,7 @@ fn records_of_instances_that_join_and_leave_keep_their_bytes() {
         Ok(rmp_serde::to_vec_named(&membership).unwrap())
     };
     book.record("membership", 0, &rmp_serde::to_vec_named(&membership()).unwrap(), again);
-    let named = Membership {
-        hosts: BTreeMap::from([(v4(2), host())]),
-        ..membership()
-    };
+    let named = Membership { hosts: BTreeMap::from([(v4(2), host())]), ..membership() };
     book.record("with a host name", 0, &rmp_serde::to_vec_named(&named).unwrap(), again);
     book.close();
 }
@@ -168,12 +121,8 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
         ignored_proxies: BTreeSet::from(["10.1.9.4:22121".to_owned()]),
         ..DrainRequest::default()
     };
-    let members = MembersRequest {
-        group: name("orders"),
-        address: v4(2),
-        host: None,
-        wish: MembershipAction::JoinAndDiscard,
-    };
+    let members =
+        MembersRequest { group: name("orders"), address: v4(2), host: None, wish: MembershipAction::JoinAndDiscard };
     let switch = SwitchRequest {
         to: "nj".to_owned(),
         home: false,
@@ -183,12 +132,8 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
         partly: true,
         reason: "rehearsal".to_owned(),
     };
-    let takeover = TakeoverRequest {
-        to: "nj".to_owned(),
-        lost: "bj".to_owned(),
-        check: true,
-        reason: "fire".to_owned(),
-    };
+    let takeover =
+        TakeoverRequest { to: "nj".to_owned(), lost: "bj".to_owned(), check: true, reason: "fire".to_owned() };
     [
         PlannedRequest::Drain(request),
         PlannedRequest::Status,
@@ -199,10 +144,7 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
 }
 
 fn drain(stage: DrainStage) -> Drain {
-    let taken = DrainedPrimary {
-        address: v4(1),
-        at: 280,
-    };
+    let taken = DrainedPrimary { address: v4(1), at: 280 };
     Drain {
         version: 290,
         since: END,
@@ -219,10 +161,7 @@ fn drain(stage: DrainStage) -> Drain {
 #[test]
 fn records_of_planned_work_keep_their_bytes() {
     let mut book = Book::new("planned.txt", "Records of planned work: MessagePack.");
-    let header = StateHeader {
-        planned_work: PlannedWorkMode::PausedUntil(END),
-        ..header()
-    };
+    let header = StateHeader { planned_work: PlannedWorkMode::PausedUntil(END), ..header() };
     let header = rmp_serde::to_vec_named(&header).unwrap();
     let again = |bytes: &[u8]| {
         let state = State::from_records([(b"h".to_vec(), bytes.to_vec())]);
@@ -232,11 +171,7 @@ fn records_of_planned_work_keep_their_bytes() {
     book.record("header", 0, &header, again);
     let processes = BTreeMap::from([(v4(1), Some(run_id('b'))), (v4(2), None)]);
     let hosts = [IpAddr::from([10, 0, 0, 1]), v6().ip, IpAddr::from([10, 0, 0, 2])];
-    let stages = [
-        DrainStage::Moving,
-        DrainStage::Ready { processes },
-        DrainStage::Returning,
-    ];
+    let stages = [DrainStage::Moving, DrainStage::Ready { processes }, DrainStage::Returning];
     for (host, stage) in hosts.into_iter().zip(stages) {
         let octets = match host {
             IpAddr::V4(host) => host.octets().to_vec(),
@@ -256,9 +191,5 @@ fn records_of_planned_work_keep_their_bytes() {
 }
 
 pub(super) fn primary_wish() -> DesiredPrimary {
-    DesiredPrimary {
-        to: v4(1),
-        until: Timestamp(1_700_000_000_000),
-        reason: "after the outage".into(),
-    }
+    DesiredPrimary { to: v4(1), until: Timestamp(1_700_000_000_000), reason: "after the outage".into() }
 }

@@ -25,51 +25,25 @@ fn config() -> RedisClusterConfig {
         seeds: vec!["redis-1.example:7001".to_owned()],
         spares: vec![v4(3)],
         replace_after: ReplaceAfter::Ms(60_000),
-        shape: ClusterShape {
-            shards: Some(6),
-            replicas: Some(1),
-        },
+        shape: ClusterShape { shards: Some(6), replicas: Some(1) },
         settings: vec![Setting::Mode(GroupMode::Observe)],
         ..RedisClusterConfig::default()
     }
 }
 
 fn nodes() -> KnownNodes {
-    let primary = KnownNode {
-        address: v4(1),
-        shard: Some(1),
-        is_primary: true,
-        run_id: Some(run_id('b')),
-    };
-    let idle = KnownNode {
-        address: v6(),
-        shard: None,
-        is_primary: false,
-        run_id: None,
-    };
+    let primary = KnownNode { address: v4(1), shard: Some(1), is_primary: true, run_id: Some(run_id('b')) };
+    let idle = KnownNode { address: v6(), shard: None, is_primary: false, run_id: None };
     BTreeMap::from([(id("1"), primary), (id("2"), idle)])
 }
 
 fn wish() -> DesiredShardPrimary {
-    DesiredShardPrimary {
-        to: id("2"),
-        until: END,
-        spreads: true,
-    }
+    DesiredShardPrimary { to: id("2"), until: END, spreads: true }
 }
 
 fn moving(kind: PromotionKind) -> ClusterWork {
-    let moving = ShardMove {
-        shard: 1,
-        to: id("2"),
-        kind,
-        at: END,
-        epoch: 9,
-    };
-    ClusterWork {
-        moving: Some(moving),
-        ..ClusterWork::default()
-    }
+    let moving = ShardMove { shard: 1, to: id("2"), kind, at: END, epoch: 9 };
+    ClusterWork { moving: Some(moving), ..ClusterWork::default() }
 }
 
 /// Every field of 0.4.0 is filled.
@@ -78,11 +52,7 @@ fn work() -> ClusterWork {
         wishes: BTreeMap::from([(1, wish())]),
         taken: BTreeMap::from([(1, id("1"))]),
         moving: moving(PromotionKind::Planned).moving,
-        given_up: Some(ShardMoveBackoff {
-            count: 2,
-            until: END,
-            why: "it was not elected".to_owned(),
-        }),
+        given_up: Some(ShardMoveBackoff { count: 2, until: END, why: "it was not elected".to_owned() }),
         replacing: Some(NodeReplacement {
             shard: 1,
             old: id("1"),
@@ -113,16 +83,8 @@ fn work() -> ClusterWork {
 
 fn slot_work() -> SlotWork {
     let route = SlotRoute { from: 1, to: id("4") };
-    let joining = JoiningNode {
-        id: id("6"),
-        address: v4(6),
-        copies: Some(id("4")),
-    };
-    let planned = SlotMove {
-        route: route.clone(),
-        slots: Slots::of([7, 8, 12]),
-        bytes: 900,
-    };
+    let joining = JoiningNode { id: id("6"), address: v4(6), copies: Some(id("4")) };
+    let planned = SlotMove { route: route.clone(), slots: Slots::of([7, 8, 12]), bytes: 900 };
     SlotWork {
         goal: SlotGoal::Even(BalanceMetric::Load),
         since: END,
@@ -155,28 +117,15 @@ fn slot_work() -> SlotWork {
 
 /// The fields that need feature level 6.
 fn with_repairs() -> (RedisClusterConfig, ClusterWork) {
-    let migration = MigrationOptions {
-        rate: "20mb".parse().ok(),
-        key_by_key: true,
-    };
+    let migration = MigrationOptions { rate: "20mb".parse().ok(), key_by_key: true };
     let config = RedisClusterConfig {
         migration,
         remove_first: vec![v4(1)],
         redis: BTreeMap::from([("timeout".to_owned(), "5".to_owned())]),
         ..config()
     };
-    let options = SlotOptions {
-        migration,
-        keeps_shards: true,
-        keeps_replicas: true,
-    };
-    let loss = ShardLoss {
-        address: v4(1),
-        run_id: run_id('b'),
-        keys_before: 1_000,
-        keys_after: 3,
-        at: END,
-    };
+    let options = SlotOptions { migration, keeps_shards: true, keeps_replicas: true };
+    let loss = ShardLoss { address: v4(1), run_id: run_id('b'), keys_before: 1_000, keys_after: 3, at: END };
     let mut work = work();
     (work.forgotten, work.losses) = (BTreeSet::from([id("7")]), BTreeMap::from([(1, loss)]));
     work.recovery.as_mut().unwrap().heir = Some(id("2"));
@@ -190,15 +139,9 @@ pub(super) fn commands() -> Vec<Command> {
     let on = 280;
     let works = [work(), moving(PromotionKind::Force), moving(PromotionKind::Takeover)];
     let works = works.map(Box::new).map(|work| RedisClusterChange::Work { on, work });
-    let others = [
-        RedisClusterChange::Nodes { on, nodes: nodes() },
-        RedisClusterChange::Resume,
-        RedisClusterChange::Cancel,
-    ];
-    let changes = works.into_iter().chain(others).map(|change| Command::RedisCluster {
-        name: name("carts"),
-        change,
-    });
+    let others =
+        [RedisClusterChange::Nodes { on, nodes: nodes() }, RedisClusterChange::Resume, RedisClusterChange::Cancel];
+    let changes = works.into_iter().chain(others).map(|change| Command::RedisCluster { name: name("carts"), change });
     let applied = |config, nodes, goal: Option<SlotGoal>| AppliedRedisCluster {
         on,
         config,
@@ -208,10 +151,7 @@ pub(super) fn commands() -> Vec<Command> {
     };
     let fleet = FleetChange {
         redis_clusters: BTreeMap::from([
-            (
-                name("carts"),
-                applied(Some(config()), Some(nodes()), Some(SlotGoal::Found)),
-            ),
+            (name("carts"), applied(Some(config()), Some(nodes()), Some(SlotGoal::Found))),
             (name("more"), applied(Some(config()), None, Some(SlotGoal::Shape))),
             (name("even"), applied(Some(config()), None, Some(SlotGoal::EvenShape))),
             (name("old"), applied(None, None, None)),
@@ -223,9 +163,7 @@ pub(super) fn commands() -> Vec<Command> {
         shards: BTreeMap::from([(name("carts"), BTreeMap::from([(1, Some(wish())), (2, None)]))]),
     };
     let change = Box::new(fleet);
-    changes
-        .chain([Command::ApplyFleet { change }, Command::Planned { change: balance }])
-        .collect()
+    changes.chain([Command::ApplyFleet { change }, Command::Planned { change: balance }]).collect()
 }
 
 pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
@@ -238,16 +176,10 @@ pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
         })
     };
     let (old, by, at) = (v4(1), Some(v4(3)), BTreeSet::from([v4(4)]));
-    let report = MissingReport {
-        node: 2,
-        missing: BTreeMap::from([(id("1"), 4_000)]),
-    };
+    let report = MissingReport { node: 2, missing: BTreeMap::from([(id("1"), 4_000)]) };
     [
         ("promote in a Redis Cluster", request(ClusterAction::Promote(v4(2)))),
-        (
-            "replace in a Redis Cluster",
-            request(ClusterAction::Replace { old, by }),
-        ),
+        ("replace in a Redis Cluster", request(ClusterAction::Replace { old, by })),
         ("take a Redis Cluster over", request(ClusterAction::Takeover { at })),
         ("close slots", request(ClusterAction::Close { keep: by })),
         ("reshard", request(ClusterAction::Reshard(BalanceMetric::Memory))),
@@ -257,10 +189,7 @@ pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
 
 pub(super) fn fleet_request() -> FleetRequest {
     let mut request = FleetRequest::default();
-    let config = RedisClusterConfig {
-        replace_after: ReplaceAfter::Never,
-        ..config()
-    };
+    let config = RedisClusterConfig { replace_after: ReplaceAfter::Never, ..config() };
     request.fleet.redis_clusters.insert(name("carts"), config);
     request
 }
@@ -281,14 +210,7 @@ fn records_of_redis_clusters_keep_their_bytes() {
         ("with all kinds of work", config(), work()),
         ("with options and repairs", newer_config, newer_work),
     ] {
-        let cluster = RedisCluster {
-            name: name("carts"),
-            version: 290,
-            changed: 280,
-            config,
-            nodes: nodes(),
-            work,
-        };
+        let cluster = RedisCluster { name: name("carts"), version: 290, changed: 280, config, nodes: nodes(), work };
         book.record(title, 0, &rmp_serde::to_vec_named(&cluster).unwrap(), again);
     }
     book.close();

@@ -9,31 +9,17 @@ use cfgserver_state::{CanaryGroup, Command, Rollout, RolloutOptions, RolloutStag
 use super::values::{name, v4, v6};
 
 pub(super) fn new() -> RolloutOptions {
-    RolloutOptions {
-        soak_ms: 600_000,
-        only: vec!["sigma".to_owned()],
-        ..RolloutOptions::default()
-    }
+    RolloutOptions { soak_ms: 600_000, only: vec!["sigma".to_owned()], ..RolloutOptions::default() }
 }
 
 fn stages() -> [RolloutStage; 6] {
-    let first = CanaryGroup {
-        group: name("orders"),
-        ill: BTreeSet::from([v6()]),
-    };
+    let first = CanaryGroup { group: name("orders"), ill: BTreeSet::from([v6()]) };
     [
         RolloutStage::Begun,
         RolloutStage::First(first.clone()),
-        RolloutStage::Soaking {
-            first,
-            until: Timestamp(1_700_000_600_000),
-        },
+        RolloutStage::Soaking { first, until: Timestamp(1_700_000_600_000) },
         RolloutStage::Rest,
-        RolloutStage::Stopped {
-            group: name("orders"),
-            instance: v4(1),
-            reason: "refused: ERR no".into(),
-        },
+        RolloutStage::Stopped { group: name("orders"), instance: v4(1), reason: "refused: ERR no".into() },
         RolloutStage::Done,
     ]
 }

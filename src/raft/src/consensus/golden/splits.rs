@@ -36,27 +36,14 @@ pub(super) fn commands() -> Vec<Command> {
     let (group, on) = (GroupId(7), 280);
     let proof = |letter| SwitchProof {
         run_id: run_id(letter),
-        lineage: Some(Lineage {
-            replid: "e".repeat(40).into(),
-            replid2: None,
-        }),
-        fork: Some(Fork {
-            replid: "f".repeat(40).into(),
-            first: 4_711,
-        }),
+        lineage: Some(Lineage { replid: "e".repeat(40).into(), replid2: None }),
+        fork: Some(Fork { replid: "f".repeat(40).into(), first: 4_711 }),
     };
     let (pool, new) = (PoolName::new("sigma").unwrap(), name("sigma-b-s1"));
     let splits = BTreeMap::from([(new.clone(), split(SplitStage::Copying))]);
-    let change = FleetChange {
-        splits: BTreeMap::from([(pool.clone(), splits)]),
-        ..FleetChange::default()
-    };
+    let change = FleetChange { splits: BTreeMap::from([(pool.clone(), splits)]), ..FleetChange::default() };
     let step = |change| Command::Planned {
-        change: PlannedWorkChange::Split {
-            pool: pool.clone(),
-            group: new.clone(),
-            change,
-        },
+        change: PlannedWorkChange::Split { pool: pool.clone(), group: new.clone(), change },
     };
     vec![
         Command::OpenSplit {
@@ -64,26 +51,12 @@ pub(super) fn commands() -> Vec<Command> {
             on,
             candidate: v4(2),
             run_id: run_id('b'),
-            twin: SplitCandidate {
-                address: v4(3),
-                run_id: run_id('c'),
-            },
+            twin: SplitCandidate { address: v4(3), run_id: run_id('c') },
         },
-        Command::CompleteSplit {
-            group,
-            on,
-            epoch: 70_001,
-            proof: proof('b'),
-            twin: proof('c'),
-        },
-        Command::ApplyFleet {
-            change: Box::new(change),
-        },
+        Command::CompleteSplit { group, on, epoch: 70_001, proof: proof('b'), twin: proof('c') },
+        Command::ApplyFleet { change: Box::new(change) },
         step(SplitChange::Followed { on }),
-        step(SplitChange::Cleaned {
-            on,
-            group: name("sigma-s1"),
-        }),
+        step(SplitChange::Cleaned { on, group: name("sigma-s1") }),
     ]
 }
 
@@ -95,11 +68,7 @@ fn records_of_splits_keep_their_bytes() {
         Ok(rmp_serde::to_vec_named(&split).unwrap())
     };
     let left = BTreeSet::from([name("sigma-s1")]);
-    let stages = [
-        SplitStage::Copying,
-        SplitStage::Following { former: v4(1) },
-        SplitStage::Cleaning { left },
-    ];
+    let stages = [SplitStage::Copying, SplitStage::Following { former: v4(1) }, SplitStage::Cleaning { left }];
     for (name, stage) in ["copying", "following", "cleaning"].into_iter().zip(stages) {
         book.record(name, 0, &rmp_serde::to_vec_named(&split(stage)).unwrap(), again);
     }

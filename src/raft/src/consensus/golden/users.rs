@@ -21,16 +21,12 @@ pub(super) fn commands() -> [Command; 2] {
             name: name("joe"),
             rules: rules("on >secret ~* &+switch-master -@all +@connection -client|kill"),
         },
-        Command::DeleteUsers {
-            names: vec![name("joe"), name("ann")],
-        },
+        Command::DeleteUsers { names: vec![name("joe"), name("ann")] },
     ]
 }
 
 fn user(line: &str) -> User {
-    let user = Users::default()
-        .preview_rules(&name("joe"), &rules(line), &PermissiveVocabulary)
-        .unwrap();
+    let user = Users::default().preview_rules(&name("joe"), &rules(line), &PermissiveVocabulary).unwrap();
     User { created: 290, ..user }
 }
 
@@ -38,10 +34,7 @@ fn user(line: &str) -> User {
 pub(super) fn record(book: &mut Book) {
     for (title, line) in [
         ("user", "on >secret &+switch-master +@connection -client|kill"),
-        (
-            "user with everything",
-            "nopass skip-sanitize-payload allkeys allchannels +@all (%R~a) (%W~b) (~c)",
-        ),
+        ("user with everything", "nopass skip-sanitize-payload allkeys allchannels +@all (%R~a) (%W~b) (~c)"),
     ] {
         let key = [b"u".as_slice(), b"joe"].concat();
         let value = rmp_serde::to_vec_named(&user(line)).unwrap();

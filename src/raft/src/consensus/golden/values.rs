@@ -15,10 +15,7 @@ use openraft::EntryPayload;
 use crate::consensus::types::{LogEntry, LogId};
 
 pub(super) fn log_id(index: u64) -> LogId {
-    LogId {
-        leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(7),
-        index,
-    }
+    LogId { leader_id: openraft::vote::leader_id_std::CommittedLeaderId::new(7), index }
 }
 
 pub(super) fn node(id: u64) -> Node {
@@ -36,10 +33,7 @@ pub(super) fn membership() -> openraft::Membership<u64, Node> {
 }
 
 pub(super) fn entry(payload: EntryPayload<Entry, openraft::Membership<u64, Node>>) -> LogEntry {
-    LogEntry {
-        log_id: log_id(9),
-        payload,
-    }
+    LogEntry { log_id: log_id(9), payload }
 }
 
 pub(super) fn normal(command: Command) -> LogEntry {
@@ -81,18 +75,11 @@ pub(super) fn member() -> Member {
 }
 
 fn lineage() -> Lineage {
-    Lineage {
-        replid: "e".repeat(40).into(),
-        replid2: Some("f".repeat(40).into()),
-    }
+    Lineage { replid: "e".repeat(40).into(), replid2: Some("f".repeat(40).into()) }
 }
 
 fn proof() -> SwitchProof {
-    SwitchProof {
-        run_id: run_id('b'),
-        lineage: Some(lineage()),
-        fork: None,
-    }
+    SwitchProof { run_id: run_id('b'), lineage: Some(lineage()), fork: None }
 }
 
 pub(super) fn steps() -> BTreeMap<Address, ReconfStep> {
@@ -124,10 +111,7 @@ fn settings() -> Vec<Setting> {
 
 pub(super) fn later_settings() -> Vec<Setting> {
     vec![
-        Setting::RenameCommand {
-            command: "CONFIG".to_owned(),
-            to: "secret".to_owned(),
-        },
+        Setting::RenameCommand { command: "CONFIG".to_owned(), to: "secret".to_owned() },
         Setting::NotificationScript("/bin/tell".to_owned()),
         Setting::ClientReconfigScript("/bin/move".to_owned()),
     ]
@@ -165,30 +149,11 @@ pub(super) fn commands() -> Vec<Command> {
     };
     let mut commands = vec![
         Command::Noop,
-        Command::Monitor {
-            host: None,
-            name: name("orders"),
-            primary: v4(1),
-            quorum: 2,
-            settings: Vec::new(),
-        },
+        Command::Monitor { host: None, name: name("orders"), primary: v4(1), quorum: 2, settings: Vec::new() },
         Command::Remove { name: name("orders") },
-        Command::Set {
-            name: name("orders"),
-            settings: settings(),
-        },
-        Command::Reset {
-            groups: vec![ResetGroup {
-                group,
-                on,
-                forget: BTreeSet::from([v4(2), v6()]),
-            }],
-        },
-        Command::Learn {
-            group,
-            on,
-            members: BTreeMap::from([(v4(1), member()), (v6(), Member::default())]),
-        },
+        Command::Set { name: name("orders"), settings: settings() },
+        Command::Reset { groups: vec![ResetGroup { group, on, forget: BTreeSet::from([v4(2), v6()]) }] },
+        Command::Learn { group, on, members: BTreeMap::from([(v4(1), member()), (v6(), Member::default())]) },
         Command::Outage {
             group,
             on,
@@ -202,78 +167,21 @@ pub(super) fn commands() -> Vec<Command> {
         open(FailoverKind::Emptied),
         open(FailoverKind::Coordinated),
         open(FailoverKind::Exited),
-        Command::UndoFailover {
-            group,
-            on,
-            epoch,
-            fault: FailoverAbortReason::Timeout,
-        },
-        Command::CompletePromotion {
-            group,
-            on,
-            epoch,
-            proof: proof(),
-        },
+        Command::UndoFailover { group, on, epoch, fault: FailoverAbortReason::Timeout },
+        Command::CompletePromotion { group, on, epoch, proof: proof() },
     ];
-    commands.extend(faults().map(|fault| Command::AbortFailover {
-        group,
-        on,
-        epoch,
-        fault,
-    }));
+    commands.extend(faults().map(|fault| Command::AbortFailover { group, on, epoch, fault }));
     commands.extend([
-        Command::Reconfigured {
-            group,
-            on,
-            epoch,
-            steps: steps(),
-        },
-        Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out: true,
-        },
-        Command::Adopt {
-            group,
-            on,
-            primary: v4(2),
-            proof: proof(),
-        },
-        Command::Repaired {
-            group,
-            on,
-            member: v4(1),
-            was_primary: true,
-        },
-        Command::Bridge {
-            group,
-            on,
-            bridges: BTreeSet::from([v4(2)]),
-        },
-        Command::Keep {
-            keepers: BTreeMap::from([(group, Some(v4(9))), (GroupId(7), None)]),
-        },
-        Command::LoseWrites {
-            group,
-            lost: super::history::lost_writes(),
-        },
-        Command::Nodes {
-            nodes: BTreeMap::from([(1, node(1)), (2, node(2))]),
-        },
-        Command::Found {
-            protected: false,
-            defaults: Default::default(),
-            level: 0,
-            cluster: ClusterId("0011".into()),
-        },
-        Command::Configure {
-            host: None,
-            name: name("orders"),
-            primary: v4(1),
-            quorum: 2,
-            settings: settings(),
-        },
+        Command::Reconfigured { group, on, epoch, steps: steps() },
+        Command::EndFailover { group, on, epoch, timed_out: true },
+        Command::Adopt { group, on, primary: v4(2), proof: proof() },
+        Command::Repaired { group, on, member: v4(1), was_primary: true },
+        Command::Bridge { group, on, bridges: BTreeSet::from([v4(2)]) },
+        Command::Keep { keepers: BTreeMap::from([(group, Some(v4(9))), (GroupId(7), None)]) },
+        Command::LoseWrites { group, lost: super::history::lost_writes() },
+        Command::Nodes { nodes: BTreeMap::from([(1, node(1)), (2, node(2))]) },
+        Command::Found { protected: false, defaults: Default::default(), level: 0, cluster: ClusterId("0011".into()) },
+        Command::Configure { host: None, name: name("orders"), primary: v4(1), quorum: 2, settings: settings() },
         Command::Monitor {
             host: None,
             name: name("orders"),
@@ -281,28 +189,16 @@ pub(super) fn commands() -> Vec<Command> {
             quorum: 2,
             settings: vec![Setting::DownAfterMs(5_000)],
         },
-        Command::Set {
-            name: name("orders"),
-            settings: later_settings(),
-        },
+        Command::Set { name: name("orders"), settings: later_settings() },
         Command::Share {
             settings: vec![
                 SharedSetting::ResolveHostnames(true),
                 SharedSetting::AnnounceHostnames(false),
-                SharedSetting::AnnounceHost {
-                    node: 2,
-                    host: "db".to_owned(),
-                },
+                SharedSetting::AnnounceHost { node: 2, host: "db".to_owned() },
                 SharedSetting::AnnouncePort { node: 2, port: 26_380 },
             ],
         },
-        Command::Monitor {
-            name: name("orders"),
-            primary: v4(1),
-            host: Some(host()),
-            quorum: 2,
-            settings: Vec::new(),
-        },
+        Command::Monitor { name: name("orders"), primary: v4(1), host: Some(host()), quorum: 2, settings: Vec::new() },
         Command::Configure {
             name: name("orders"),
             primary: v4(1),
@@ -310,53 +206,19 @@ pub(super) fn commands() -> Vec<Command> {
             quorum: 2,
             settings: Vec::new(),
         },
-        Command::Name {
-            group,
-            on,
-            hosts: BTreeMap::from([(v4(2), host())]),
-        },
-        Command::Readdress {
-            group,
-            on,
-            from: v4(2),
-            to: v4(3),
-        },
+        Command::Name { group, on, hosts: BTreeMap::from([(v4(2), host())]) },
+        Command::Readdress { group, on, from: v4(2), to: v4(3) },
         Command::Relocate {
-            groups: vec![Relocation {
-                group,
-                on,
-                moves: BTreeMap::from([(v4(2), Some(v4(3))), (v4(3), None)]),
-            }],
+            groups: vec![Relocation { group, on, moves: BTreeMap::from([(v4(2), Some(v4(3))), (v4(3), None)]) }],
         },
         Command::Prove { group, on },
-        Command::Stand {
-            on: OrderAuthority::Ready,
-            next: OrderAuthority::Watches {
-                others: "10.0.0.9".into(),
-            },
-        },
-        Command::CountOnce {
-            group,
-            on,
-            address: v4(2),
-            others: BTreeSet::from([v4(3)]),
-        },
-        Command::Set {
-            name: name("orders"),
-            settings: maintenance(),
-        },
+        Command::Stand { on: OrderAuthority::Ready, next: OrderAuthority::Watches { others: "10.0.0.9".into() } },
+        Command::CountOnce { group, on, address: v4(2), others: BTreeSet::from([v4(3)]) },
+        Command::Set { name: name("orders"), settings: maintenance() },
         Command::Raise { level: 2 },
-        Command::ApplyFleet {
-            change: Box::new(super::fleet::change()),
-        },
-        Command::Set {
-            name: name("orders"),
-            settings: vec![Setting::Tls(true), Setting::TlsName("a".to_owned())],
-        },
-        Command::Set {
-            name: name("orders"),
-            settings: vec![Setting::OtherAuthPass("next secret".to_owned().into())],
-        },
+        Command::ApplyFleet { change: Box::new(super::fleet::change()) },
+        Command::Set { name: name("orders"), settings: vec![Setting::Tls(true), Setting::TlsName("a".to_owned())] },
+        Command::Set { name: name("orders"), settings: vec![Setting::OtherAuthPass("next secret".to_owned().into())] },
     ]);
     commands.push(super::history::found());
     commands.extend(super::users::commands());
@@ -366,15 +228,8 @@ pub(super) fn commands() -> Vec<Command> {
     commands.extend(super::redis_clusters::commands());
     commands.extend(super::joined::commands());
     commands.extend([
-        Command::Set {
-            name: name("orders"),
-            settings: vec![Setting::ConfirmingReplicas(2)],
-        },
-        Command::Durability {
-            group,
-            on,
-            record: Box::new(super::groups::durability()),
-        },
+        Command::Set { name: name("orders"), settings: vec![Setting::ConfirmingReplicas(2)] },
+        Command::Durability { group, on, record: Box::new(super::groups::durability()) },
         Command::Set {
             name: name("orders"),
             settings: vec![
@@ -419,12 +274,6 @@ pub(super) fn shared() -> SharedSettings {
         announce_hostnames: true,
         protect_local: false,
         outside: BTreeMap::new(),
-        announced: BTreeMap::from([(
-            2,
-            AnnouncedAddress {
-                host: "db".to_owned(),
-                port: 26_380,
-            },
-        )]),
+        announced: BTreeMap::from([(2, AnnouncedAddress { host: "db".to_owned(), port: 26_380 })]),
     }
 }

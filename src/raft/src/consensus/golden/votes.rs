@@ -9,12 +9,7 @@ use super::values::{run_id, v4, v6};
 
 pub(super) fn vote_report() -> VoteReport {
     let vote = |verdict| Vote {
-        key: VoteKey {
-            group: GroupId(7),
-            epoch: 70_000,
-            address: v4(1),
-            run_id: Some(run_id('a')),
-        },
+        key: VoteKey { group: GroupId(7), epoch: 70_000, address: v4(1), run_id: Some(run_id('a')) },
         verdict,
         has_ended: false,
         reach: Vec::from([v4(2), v6()]),
@@ -23,9 +18,7 @@ pub(super) fn vote_report() -> VoteReport {
     VoteReport {
         sequence: 5,
         whole: true,
-        votes: [VoteVerdict::Unknown, VoteVerdict::Up, VoteVerdict::Down]
-            .map(vote)
-            .into(),
+        votes: [VoteVerdict::Unknown, VoteVerdict::Up, VoteVerdict::Down].map(vote).into(),
     }
 }
 

@@ -89,9 +89,7 @@ impl TestNode {
                 tasks.spawn_until_stopped("connection", async move {
                     let mut input = BytesMut::new();
                     if let Ok(hello) = handshake::read_request(&mut stream, &mut input).await {
-                        acceptor
-                            .serve(stream, input, cfgserver_model::resp::Request(hello))
-                            .await;
+                        acceptor.serve(stream, input, cfgserver_model::resp::Request(hello)).await;
                     }
                 });
             }
@@ -220,13 +218,8 @@ async fn a_node_that_starts_during_an_outage_reaches_a_peer_where_it_calls_from(
     let own = format!("127.0.0.1:{}", node.listen(FIRST, 0));
     peer.ask(Some(1), &own, LinkPurpose::Election).await.unwrap();
     assert_eq!(node.ask_peer(port).await, Ok("127.0.0.1".into()));
-    let moved = node
-        .ask(Some(2), &format!("typo.test:{port}"), LinkPurpose::OneOff)
-        .await;
-    assert!(
-        moved.is_err(),
-        "a node must not be moved to a name that does not resolve"
-    );
+    let moved = node.ask(Some(2), &format!("typo.test:{port}"), LinkPurpose::OneOff).await;
+    assert!(moved.is_err(), "a node must not be moved to a name that does not resolve");
 }
 
 #[tokio::test]

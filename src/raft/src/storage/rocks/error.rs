@@ -60,10 +60,7 @@ pub enum OpenError {
 
 impl OpenError {
     pub(super) fn damaged(dir: &Path, reason: impl Into<String>) -> Self {
-        Self::Damaged {
-            dir: dir.to_owned(),
-            reason: reason.into(),
-        }
+        Self::Damaged { dir: dir.to_owned(), reason: reason.into() }
     }
 
     pub(super) fn from_io(dir: &Path, error: &io::Error) -> Self {
@@ -126,46 +123,19 @@ mod tests {
     #[test]
     fn each_cause_leads_to_the_right_advice() {
         let cases = [
-            (
-                "IO error: No space left on device: While appending to file: /d/db/1.log: No space left",
-                "free up space",
-            ),
-            (
-                "IO error: While open a file for lock: /d/db/LOCK: Permission denied",
-                "give this user write access",
-            ),
-            (
-                "IO error: While open: /d/db/LOCK: Read-only file system",
-                "give this user write access",
-            ),
-            (
-                "IO error: While lock file: /d/db/LOCK: Resource temporarily unavailable",
-                "stop that one",
-            ),
-            (
-                "IO error: lock hold by current process, acquire time 1 acquiring thread 2: /d/db/LOCK",
-                "stop that one",
-            ),
-            (
-                "Invalid argument: /d/db: does not exist (create_if_missing is false)",
-                "has lost its database",
-            ),
-            (
-                "IO error: No such file or directory: While opening /d/db/MANIFEST-1",
-                "has lost its database",
-            ),
+            ("IO error: No space left on device: While appending to file: /d/db/1.log: No space left", "free up space"),
+            ("IO error: While open a file for lock: /d/db/LOCK: Permission denied", "give this user write access"),
+            ("IO error: While open: /d/db/LOCK: Read-only file system", "give this user write access"),
+            ("IO error: While lock file: /d/db/LOCK: Resource temporarily unavailable", "stop that one"),
+            ("IO error: lock hold by current process, acquire time 1 acquiring thread 2: /d/db/LOCK", "stop that one"),
+            ("Invalid argument: /d/db: does not exist (create_if_missing is false)", "has lost its database"),
+            ("IO error: No such file or directory: While opening /d/db/MANIFEST-1", "has lost its database"),
             ("IO error: Input/output error: While pread", "check the disk"),
-            (
-                "Corruption: checksum\nmismatch",
-                "damaged (Corruption: checksum mismatch)",
-            ),
+            ("Corruption: checksum\nmismatch", "damaged (Corruption: checksum mismatch)"),
         ];
         for (cause, advice) in cases {
             let line = OpenError::from_text(Path::new("/d"), cause).to_string();
-            assert!(
-                line.contains(advice) && line.contains("\"/d\"") && !line.contains('\n'),
-                "{cause:?}: {line:?}"
-            );
+            assert!(line.contains(advice) && line.contains("\"/d\"") && !line.contains('\n'), "{cause:?}: {line:?}");
         }
     }
 }

@@ -22,11 +22,7 @@ fn the_data_directory_keeps_its_bytes() {
         ("that is ready", true, CreationStage::Ready),
         ("from before SYNCED", false, CreationStage::Ready),
     ] {
-        let marker = Marker {
-            incarnation: "ab01".to_owned(),
-            stage,
-            synced,
-        };
+        let marker = Marker { incarnation: "ab01".to_owned(), stage, synced };
         let text = marker.text();
         fs::write(dir.path().join(marker::NAME), &text).unwrap();
         assert_eq!(Marker::read(dir.path()).unwrap(), Some(marker));
@@ -42,14 +38,8 @@ fn the_data_directory_keeps_its_bytes() {
         bytes.pop();
     }
     let name = synced::NAME;
-    book.bytes(
-        &format!("{name}, each of two blocks of 4096 bytes, the rest is 0"),
-        &bytes,
-    );
-    book.bytes(
-        "first bytes of each batch in the write-ahead log",
-        &signature::of("ab01"),
-    );
+    book.bytes(&format!("{name}, each of two blocks of 4096 bytes, the rest is 0"), &bytes);
+    book.bytes("first bytes of each batch in the write-ahead log", &signature::of("ab01"));
     for family in [LOG, META, STATE] {
         book.bytes("a column family", family.as_bytes());
     }

@@ -68,11 +68,7 @@ impl Marker {
             Some("ready") => CreationStage::Ready,
             _ => return Err(damaged()),
         };
-        Ok(Self {
-            incarnation,
-            stage,
-            synced,
-        })
+        Ok(Self { incarnation, stage, synced })
     }
 
     pub(super) fn text(&self) -> String {
@@ -81,19 +77,12 @@ impl Marker {
             CreationStage::Ready => "ready",
         };
         let format = if self.synced { FORMAT } else { FORMAT_WITHOUT_SYNCED };
-        format!(
-            "{HEADLINE}\nformat {format}\nincarnation {}\nstage {stage}\n",
-            self.incarnation
-        )
+        format!("{HEADLINE}\nformat {format}\nincarnation {}\nstage {stage}\n", self.incarnation)
     }
 
     /// Writes the marker of a new directory, durably. If two processes try that, both get the marker of the first.
     pub(super) fn claim(dir: &Path, incarnation: &str) -> Result<Self, OpenError> {
-        let mut marker = Self {
-            incarnation: incarnation.to_owned(),
-            stage: CreationStage::Creating,
-            synced: true,
-        };
+        let mut marker = Self { incarnation: incarnation.to_owned(), stage: CreationStage::Creating, synced: true };
         let claim = || -> io::Result<()> {
             // A hard link appears with the complete content, and never replaces a file.
             let draft = marker.write_draft(dir)?;

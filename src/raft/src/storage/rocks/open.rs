@@ -43,10 +43,7 @@ pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<OpenedDataDir,
     let database_dir = database_dir(dir);
     if !database_dir.join("CURRENT").is_file() {
         let reason = format!("{} has no CURRENT", database_dir.display());
-        return Err(OpenError::Missing {
-            dir: dir.to_owned(),
-            reason,
-        });
+        return Err(OpenError::Missing { dir: dir.to_owned(), reason });
     }
     if marker.synced {
         // Check the write-ahead logs first, because opening the database removes old ones.
@@ -65,12 +62,7 @@ pub(super) fn open(dir: &Path, fresh_incarnation: &str) -> Result<OpenedDataDir,
     }
     let synced = note_synced(dir, &db, &marker)?;
     private::restrict_to_owner(&[&database_dir]);
-    Ok(OpenedDataDir {
-        db,
-        synced,
-        bounds,
-        incarnation: marker.incarnation,
-    })
+    Ok(OpenedDataDir { db, synced, bounds, incarnation: marker.incarnation })
 }
 
 fn database_dir(dir: &Path) -> PathBuf {
@@ -92,10 +84,7 @@ fn prepare(dir: &Path, fresh_incarnation: &str) -> Result<Marker, OpenError> {
         let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
         // The marker is read again: another process may be creating the directory at the same time.
         if !is_allowed_in_new_directory(&name) && Marker::read(dir)?.is_none() {
-            return Err(OpenError::Foreign {
-                dir: dir.to_owned(),
-                found: name.escape_default().to_string(),
-            });
+            return Err(OpenError::Foreign { dir: dir.to_owned(), found: name.escape_default().to_string() });
         }
     }
     Marker::claim(dir, fresh_incarnation)
@@ -104,17 +93,12 @@ fn prepare(dir: &Path, fresh_incarnation: &str) -> Result<Marker, OpenError> {
 /// Creates the database, also after an interrupted attempt.
 fn create(dir: &Path) -> Result<Marker, OpenError> {
     let database_dir = database_dir(dir);
-    private::make_dir(&database_dir)
-        .and_then(|()| sync_dir(dir))
-        .map_err(|error| OpenError::from_io(dir, &error))?;
+    private::make_dir(&database_dir).and_then(|()| sync_dir(dir)).map_err(|error| OpenError::from_io(dir, &error))?;
     let db = open_database(dir, ExpectedDbState::Draft)?;
     // Read the marker again under the database lock: another process may have finished the creation meanwhile.
     let Some(marker) = Marker::read(dir)? else {
         let reason = "its CFGSERVER file has disappeared".to_owned();
-        return Err(OpenError::Failed {
-            dir: dir.to_owned(),
-            reason,
-        });
+        return Err(OpenError::Failed { dir: dir.to_owned(), reason });
     };
     if marker.stage == CreationStage::Ready {
         return Ok(marker);
@@ -150,11 +134,7 @@ fn check_records(dir: &Path, db: &DB, marker: &Marker) -> Result<(), OpenError> 
             None => "no number".to_owned(),
         };
         let dir = dir.to_owned();
-        return Err(OpenError::Format {
-            dir,
-            found,
-            known: DATABASE_FORMAT,
-        });
+        return Err(OpenError::Format { dir, found, known: DATABASE_FORMAT });
     }
     if own_record(dir, db, keys::INCARNATION)?.as_deref() != Some(marker.incarnation.as_bytes()) {
         let reason = "CFGSERVER and the database are from different directories";
@@ -167,8 +147,7 @@ fn own_record(dir: &Path, db: &DB, key: &[u8]) -> Result<Option<Vec<u8>>, OpenEr
     let Some(meta) = db.cf_handle(META) else {
         return Ok(None);
     };
-    db.get_cf(meta, key)
-        .map_err(|error| OpenError::from_rocksdb(dir, &error))
+    db.get_cf(meta, key).map_err(|error| OpenError::from_rocksdb(dir, &error))
 }
 
 /// Checks that the log has no gap. Reading it also verifies its checksums.
@@ -283,17 +262,12 @@ mod tests {
     #[test]
     fn another_format_of_the_database_is_refused() {
         let dir = made();
-        for (forged, found) in [
-            (Some(&[0, 0, 0, 2][..]), "2"),
-            (Some(b"x"), "an unreadable number"),
-            (None, "no number"),
-        ] {
+        for (forged, found) in
+            [(Some(&[0, 0, 0, 2][..]), "2"), (Some(b"x"), "an unreadable number"), (None, "no number")]
+        {
             forge(dir.path(), META, keys::FORMAT, forged);
             let refusal = open(dir.path(), "fresh").err().unwrap();
-            assert!(
-                matches!(&refusal, OpenError::Format { found: said, .. } if said == found),
-                "{refusal}"
-            );
+            assert!(matches!(&refusal, OpenError::Format { found: said, .. } if said == found), "{refusal}");
         }
     }
 
@@ -306,10 +280,7 @@ mod tests {
         let refusal = open(dir.path(), "fresh").err().unwrap();
         assert!(refusal.to_string().contains("entry 2 is missing"), "{refusal}");
         forge(dir.path(), LOG, &keys::entry(2), Some(b"entry"));
-        assert_eq!(
-            open(dir.path(), "fresh").unwrap().bounds,
-            LogBounds { start: 0, end: 4 }
-        );
+        assert_eq!(open(dir.path(), "fresh").unwrap().bounds, LogBounds { start: 0, end: 4 });
     }
 
     #[test]
@@ -318,15 +289,9 @@ mod tests {
         forge(dir.path(), LOG, &keys::entry(4), Some(b"entry"));
         assert!(matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })));
         forge(dir.path(), META, keys::LOG_START, Some(&keys::entry(4)));
-        assert_eq!(
-            open(dir.path(), "fresh").unwrap().bounds,
-            LogBounds { start: 4, end: 5 }
-        );
+        assert_eq!(open(dir.path(), "fresh").unwrap().bounds, LogBounds { start: 4, end: 5 });
         forge(dir.path(), META, keys::LOG_START, Some(&keys::entry(5)));
-        assert!(
-            matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })),
-            "an entry from before the purge"
-        );
+        assert!(matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })), "an entry from before the purge");
         forge(dir.path(), META, keys::LOG_START, Some(b"five"));
         assert!(matches!(open(dir.path(), "fresh"), Err(OpenError::Damaged { .. })));
     }

@@ -60,9 +60,7 @@ pub(super) fn database(expect: ExpectedDbState) -> Result<Options, rocksdb::Erro
 pub(super) fn families() -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(MIB);
     let names = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, LOG, META, STATE];
-    names
-        .map(|name| ColumnFamilyDescriptor::new(name, family(&cache, MIB)))
-        .into()
+    names.map(|name| ColumnFamilyDescriptor::new(name, family(&cache, MIB))).into()
 }
 
 fn family(cache: &Cache, write_buffer_bytes: usize) -> Options {
@@ -90,9 +88,7 @@ mod tests {
     /// The file in which RocksDB writes the options that are in force.
     fn options_in_force(dir: &std::path::Path) -> String {
         let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-        let newest = files
-            .filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-"))
-            .max();
+        let newest = files.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-")).max();
         std::fs::read_to_string(newest.unwrap()).unwrap()
     }
 
@@ -130,12 +126,7 @@ mod tests {
             db.flush_cf(log).unwrap();
         }
         let figure = |name: &str| db.property_int_value_cf(log, name).unwrap().unwrap();
-        assert_eq!(
-            db.property_value_cf(log, "rocksdb.num-files-at-level0")
-                .unwrap()
-                .unwrap(),
-            "50"
-        );
+        assert_eq!(db.property_value_cf(log, "rocksdb.num-files-at-level0").unwrap().unwrap(), "50");
         assert_eq!(figure("rocksdb.is-write-stopped"), 0);
         assert_eq!(figure("rocksdb.actual-delayed-write-rate"), 0);
     }

@@ -90,19 +90,12 @@ impl DiskSpaceMonitor {
         let (running, ended) = sync_channel::<()>(1);
         let mut watched = DiskMonitorState::new(ballast, room.clone(), free.clone());
         let mut pause = watched.check();
-        let thread = std::thread::Builder::new()
-            .name("disk-room".to_owned())
-            .spawn(move || {
-                while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(pause) {
-                    pause = watched.check();
-                }
-            })?;
-        Ok(Self {
-            room,
-            free,
-            running: Some(running),
-            thread: Mutex::new(Some(thread)),
-        })
+        let thread = std::thread::Builder::new().name("disk-room".to_owned()).spawn(move || {
+            while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(pause) {
+                pause = watched.check();
+            }
+        })?;
+        Ok(Self { room, free, running: Some(running), thread: Mutex::new(Some(thread)) })
     }
 
     pub(super) fn room(&self) -> DiskSpace {
@@ -145,15 +138,7 @@ struct DiskMonitorState {
 
 impl DiskMonitorState {
     fn new(ballast: Ballast, room: Arc<AtomicU8>, free: Arc<AtomicU64>) -> Self {
-        Self {
-            ballast,
-            room,
-            free,
-            clock: Clock::start(),
-            stepped: None,
-            warned: false,
-            cannot_grow: false,
-        }
+        Self { ballast, room, free, clock: Clock::start(), stepped: None, warned: false, cannot_grow: false }
     }
 
     /// Checks the disk and resizes the ballast. Returns the interval until the next check.
@@ -287,10 +272,7 @@ mod tests {
     #[test]
     fn a_used_up_ballast_grows_before_space_counts_as_enough() {
         let (verdict, free) = settle(DiskSpace::Enough, 40 * MIB, 0);
-        assert_eq!(
-            (verdict.room, verdict.ballast, free),
-            (DiskSpace::Enough, 16 * MIB, 24 * MIB)
-        );
+        assert_eq!((verdict.room, verdict.ballast, free), (DiskSpace::Enough, 16 * MIB, 24 * MIB));
     }
 
     #[test]

@@ -30,10 +30,7 @@ pub(super) type Signature = [u8; BYTES];
 
 /// Derives the signature from a data directory's incarnation.
 pub(super) fn of(incarnation: &str) -> Signature {
-    let digest = Sha256::new()
-        .chain_update(b"cfgserver log of ")
-        .chain_update(incarnation)
-        .finalize();
+    let digest = Sha256::new().chain_update(b"cfgserver log of ").chain_update(incarnation).finalize();
     std::array::from_fn(|place| digest[place])
 }
 

@@ -76,17 +76,12 @@ impl SyncedFile {
         let mut newest = None;
         for index in 0..SLOTS {
             let mut bytes = [0; SLOT_BYTES];
-            file.read_exact_at(&mut bytes, (index * BLOCK_BYTES) as u64)
-                .map_err(failed)?;
+            file.read_exact_at(&mut bytes, (index * BLOCK_BYTES) as u64).map_err(failed)?;
             newest = newest.max(parse(incarnation, &bytes).map(|sequence| (sequence, index)));
         }
         let (sequence, index) = newest.ok_or_else(|| damaged("is not readable or belongs to another directory"))?;
         let slot = (index + 1) % SLOTS;
-        Ok(Self {
-            file,
-            incarnation: incarnation.to_owned(),
-            reached: Mutex::new(SyncedPosition { sequence, slot }),
-        })
+        Ok(Self { file, incarnation: incarnation.to_owned(), reached: Mutex::new(SyncedPosition { sequence, slot }) })
     }
 
     /// The last sequence number that was certainly synced.
@@ -115,10 +110,7 @@ impl SyncedFile {
     fn write(&self, reached: &mut SyncedPosition, sequence: u64) -> io::Result<()> {
         let bytes = slot(&self.incarnation, sequence);
         self.file.write_all_at(&bytes, (reached.slot * BLOCK_BYTES) as u64)?;
-        *reached = SyncedPosition {
-            sequence,
-            slot: (reached.slot + 1) % SLOTS,
-        };
+        *reached = SyncedPosition { sequence, slot: (reached.slot + 1) % SLOTS };
         Ok(())
     }
 }
@@ -127,10 +119,7 @@ fn slot(incarnation: &str, sequence: u64) -> [u8; SLOT_BYTES] {
     let mut bytes = [0; SLOT_BYTES];
     bytes[..8].copy_from_slice(MAGIC);
     bytes[8..16].copy_from_slice(&sequence.to_be_bytes());
-    let digest = Sha256::new()
-        .chain_update(&bytes[..16])
-        .chain_update(incarnation)
-        .finalize();
+    let digest = Sha256::new().chain_update(&bytes[..16]).chain_update(incarnation).finalize();
     bytes[16..].copy_from_slice(&digest);
     bytes
 }
@@ -203,9 +192,6 @@ mod tests {
     #[test]
     fn the_file_of_another_directory_is_refused() {
         let dir = made(5);
-        assert!(matches!(
-            SyncedFile::open(dir.path(), "theirs"),
-            Err(OpenError::Damaged { .. })
-        ));
+        assert!(matches!(SyncedFile::open(dir.path(), "theirs"), Err(OpenError::Damaged { .. })));
     }
 }

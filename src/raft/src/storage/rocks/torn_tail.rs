@@ -32,12 +32,8 @@ pub(super) fn truncate(dir: &Path, database_dir: &Path, signature: &Signature, s
         return Ok(());
     }
     // Lock the database: another process may be writing to it. Closing the file releases the lock for RocksDB.
-    let lock = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(database_dir.join("LOCK"))
-        .map_err(failed)?;
+    let lock =
+        OpenOptions::new().write(true).create(true).truncate(false).open(database_dir.join("LOCK")).map_err(failed)?;
     if fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
         return Err(OpenError::InUse { dir: dir.to_owned() });
     }
@@ -297,10 +293,7 @@ mod tests {
                 }
             }
         }
-        Log {
-            path: name.into(),
-            bytes,
-        }
+        Log { path: name.into(), bytes }
     }
 
     fn cut(logs: &[Log], synced: u64) -> Option<Vec<(String, u64)>> {
@@ -318,31 +311,16 @@ mod tests {
     #[test]
     fn unfinished_writes_behind_the_last_sync_are_cut_off() {
         let kept = log("a", &[batch(1, Some(0), 50), batch(2, Some(1), 40_000)]).bytes;
-        let whole = log(
-            "a",
-            &[
-                batch(1, Some(0), 50),
-                batch(2, Some(1), 40_000),
-                batch(3, Some(2), 9_000),
-            ],
-        )
-        .bytes;
+        let whole = log("a", &[batch(1, Some(0), 50), batch(2, Some(1), 40_000), batch(3, Some(2), 9_000)]).bytes;
         let end = kept.len();
         let torn = |change: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = whole.clone();
             change(&mut bytes);
-            vec![Log {
-                path: "a".into(),
-                bytes,
-            }]
+            vec![Log { path: "a".into(), bytes }]
         };
         let expected = Some(vec![("a".to_owned(), end as u64)]);
         for part in [1, 6, 7, 300] {
-            assert_eq!(
-                cut(&torn(&|bytes| bytes.truncate(end + part)), 2),
-                expected,
-                "{part} bytes of it"
-            );
+            assert_eq!(cut(&torn(&|bytes| bytes.truncate(end + part)), 2), expected, "{part} bytes of it");
             let zeros = |bytes: &mut Vec<u8>| {
                 bytes.truncate(end + part);
                 bytes.resize(end + 70_000, 0);
@@ -350,11 +328,7 @@ mod tests {
             assert_eq!(cut(&torn(&zeros), 2), expected, "{part} bytes of it, then zeros");
         }
         assert_eq!(cut(&torn(&|bytes| bytes[end + 5_000] ^= 1), 2), expected);
-        assert_eq!(
-            cut(&torn(&|bytes| bytes[end + 6] = 5), 2),
-            expected,
-            "a type that is never written"
-        );
+        assert_eq!(cut(&torn(&|bytes| bytes[end + 6] = 5), 2), expected, "a type that is never written");
     }
 
     #[test]
@@ -383,10 +357,7 @@ mod tests {
 
     #[test]
     fn a_log_without_any_record_is_emptied() {
-        let logs = [Log {
-            path: "a".into(),
-            bytes: vec![0; 5_000],
-        }];
+        let logs = [Log { path: "a".into(), bytes: vec![0; 5_000] }];
         assert_eq!(cut(&logs, 77), Some(vec![("a".to_owned(), 0)]));
     }
 }

@@ -62,13 +62,9 @@ impl WalSync {
         sync: impl Fn() -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {
         let (queue, waiters) = sync_channel(WAITING_MAX);
-        let thread = std::thread::Builder::new()
-            .name("wal-sync".to_owned())
-            .spawn(move || run(&waiters, &failure, &sync))?;
-        Ok(Self {
-            queue: Some(queue),
-            thread: Some(thread),
-        })
+        let thread =
+            std::thread::Builder::new().name("wal-sync".to_owned()).spawn(move || run(&waiters, &failure, &sync))?;
+        Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
     /// Calls `done` when all earlier writes are durable, or with `refused`, the error of its write.
@@ -109,9 +105,7 @@ fn run(waiters: &Receiver<Waiter>, failure: &StickyWriteError, sync: &impl Fn() 
     let mut last_ms = 0;
     while let Ok(first) = waiters.recv() {
         std::thread::sleep(gathering(last_ms));
-        let batch: Vec<Waiter> = std::iter::once(first)
-            .chain(waiters.try_iter().take(WAITING_MAX))
-            .collect();
+        let batch: Vec<Waiter> = std::iter::once(first).chain(waiters.try_iter().take(WAITING_MAX)).collect();
         if failure.check().is_ok() {
             let begun = clock.now();
             // `failure` stores an error, and every waiter of the batch receives it below.
@@ -142,11 +136,7 @@ mod tests {
     }
 
     /// A sync that returns the results sent to it, and counts its calls.
-    fn held_sync() -> (
-        Sender<io::Result<()>>,
-        Arc<AtomicU32>,
-        impl Fn() -> io::Result<()> + Send,
-    ) {
+    fn held_sync() -> (Sender<io::Result<()>>, Arc<AtomicU32>, impl Fn() -> io::Result<()> + Send) {
         let (release, released) = channel();
         let (count, released) = (Arc::new(AtomicU32::new(0)), Mutex::new(released));
         let counted = Arc::clone(&count);
@@ -194,9 +184,7 @@ mod tests {
         for number in 0..3 {
             wal_sync.enqueue(callback(number, &called), None);
         }
-        release
-            .send(Err(io::Error::new(io::ErrorKind::StorageFull, "no room")))
-            .unwrap();
+        release.send(Err(io::Error::new(io::ErrorKind::StorageFull, "no room"))).unwrap();
         for number in 3..6 {
             wal_sync.enqueue(callback(number, &called), None);
         }
@@ -220,15 +208,8 @@ mod tests {
         wal_sync.enqueue(callback(1, &called), Some(io::Error::other("a gap")));
         wal_sync.enqueue(callback(2, &called), None);
         drop(wal_sync);
-        let outcomes: Vec<_> = calls
-            .try_iter()
-            .map(|(number, outcome)| (number, outcome.is_ok()))
-            .collect();
-        assert_eq!(
-            outcomes,
-            [(0, true), (1, false), (2, true)],
-            "dropping calls the waiting callbacks"
-        );
+        let outcomes: Vec<_> = calls.try_iter().map(|(number, outcome)| (number, outcome.is_ok())).collect();
+        assert_eq!(outcomes, [(0, true), (1, false), (2, true)], "dropping calls the waiting callbacks");
     }
 
     #[test]

@@ -43,20 +43,11 @@ impl Recorder {
     }
 
     pub(super) fn arrival(&self, revision: u64) -> Option<Instant> {
-        self.arrivals
-            .lock()
-            .unwrap()
-            .range(revision..)
-            .next()
-            .map(|(_, at)| *at)
+        self.arrivals.lock().unwrap().range(revision..).next().map(|(_, at)| *at)
     }
 
     fn arrived(&self, state: &State) {
-        self.arrivals
-            .lock()
-            .unwrap()
-            .entry(state.revision())
-            .or_insert_with(Instant::now);
+        self.arrivals.lock().unwrap().entry(state.revision()).or_insert_with(Instant::now);
     }
 }
 
@@ -87,13 +78,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(id: NodeId, formation: RaftBootstrap) -> Self {
-        Self {
-            id,
-            formation,
-            store: Arc::new(MemoryStore::new()),
-            secret: Some("a secret"),
-            tuning: Tuning::default(),
-        }
+        Self { id, formation, store: Arc::new(MemoryStore::new()), secret: Some("a secret"), tuning: Tuning::default() }
     }
 }
 
@@ -143,13 +128,7 @@ impl TestNode {
                 () = accept(listener, acceptor, connections) => {}
             }
         });
-        Ok(Self {
-            plan,
-            address,
-            handle,
-            sink,
-            tasks,
-        })
+        Ok(Self { plan, address, handle, sink, tasks })
     }
 
     /// Stops the node as a crash would: nobody is told.
@@ -173,10 +152,7 @@ impl TestNode {
     /// Monitors a group; gives the revision after it.
     pub(super) async fn monitor(&self, name: &str, port: u16) -> u64 {
         match self.write(Write::Command(monitor(name, port))).await {
-            Ok(WriteReply::Outcome {
-                outcome: CommandOutcome::Done { .. },
-                revision,
-            }) => revision,
+            Ok(WriteReply::Outcome { outcome: CommandOutcome::Done { .. }, revision }) => revision,
             other => panic!("monitor {name}: {other:?}"),
         }
     }
@@ -202,9 +178,7 @@ impl TestNode {
     }
 
     pub(super) async fn failure(&self) -> NodeFailure {
-        tokio::time::timeout(PATIENCE, self.handle.failed())
-            .await
-            .expect("the node should fail")
+        tokio::time::timeout(PATIENCE, self.handle.failed()).await.expect("the node should fail")
     }
 }
 
@@ -272,10 +246,7 @@ pub(super) async fn formed(nodes: &[TestNode]) {
 
 /// The position of the leader among `nodes`.
 pub(super) async fn leader(nodes: &[TestNode]) -> usize {
-    until("there is a leader", || {
-        nodes.iter().position(|node| node.leadership().is_leader)
-    })
-    .await
+    until("there is a leader", || nodes.iter().position(|node| node.leadership().is_leader)).await
 }
 
 /// Waits for a condition.

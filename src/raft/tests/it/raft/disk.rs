@@ -35,9 +35,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
     // The lock is released only when the store's destructor ends, after its last reference is gone.
     let is_in_use = || matches!(RocksStore::open(dir.path(), "fresh"), Err(OpenError::InUse { .. }));
     until_true("its last task has closed the store", || !is_in_use()).await;
-    let node = TestNode::start(plan(dir.path()), listen_again(&address).await)
-        .await
-        .unwrap();
+    let node = TestNode::start(plan(dir.path()), listen_again(&address).await).await.unwrap();
     until_true("it leads again", || node.leadership().is_leader && node.status().ready).await;
     // Starting has read, and kept, the blocks at some places of the log only.
     for text in ["group-61", "group-112", "group-223"] {
@@ -58,9 +56,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
             node.failure().await
         }
     };
-    let NodeFailure::Fatal(text) = &failure else {
-        panic!("{failure:?}")
-    };
+    let NodeFailure::Fatal(text) = &failure else { panic!("{failure:?}") };
     assert!(text.contains("checksum") && text.contains(".sst"), "{text}");
     assert!(!joining.knows("group-223"));
     joining.kill().await;
@@ -191,10 +187,7 @@ fn keeps_every_record(name: &str, expected_kinds: &str) -> State {
     assert_eq!(encoded.len(), stored.len());
     for record in encoded {
         let key = record.key.escape_ascii().to_string();
-        assert!(
-            stored.contains(&(record.key, record.value.unwrap())),
-            "record {key} has changed"
-        );
+        assert!(stored.contains(&(record.key, record.value.unwrap())), "record {key} has changed");
     }
     state
 }

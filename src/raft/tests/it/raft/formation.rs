@@ -26,21 +26,14 @@ async fn a_node_alone_waits_for_the_other_founders() {
     let formation = peers(&[(1, &a), (2, &b)]);
     let one = TestNode::start(Plan::new(1, formation.clone()), first).await.unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-    assert_eq!(
-        one.handle.identity().await.cluster,
-        None,
-        "no cluster without the other"
-    );
+    assert_eq!(one.handle.identity().await.cluster, None, "no cluster without the other");
     let two = TestNode::start(Plan::new(2, formation), second).await.unwrap();
     let nodes = [one, two];
     formed(&nodes).await;
     let cluster = nodes[0].handle.identity().await.cluster;
     assert!(cluster.is_some());
     assert_eq!(nodes[1].handle.identity().await.cluster, cluster);
-    until_true("the state machine knows it", || {
-        nodes[1].handle.state().header().cluster == cluster
-    })
-    .await;
+    until_true("the state machine knows it", || nodes[1].handle.state().header().cluster == cluster).await;
     for node in nodes {
         node.kill().await;
     }
@@ -57,9 +50,7 @@ async fn of_two_founders_with_different_secrets_neither_ends() {
     let one = TestNode::start(Plan::new(1, formation.clone()), first).await.unwrap();
     assert_eq!(one.handle.identity().await.cluster, None);
     odd.kill().await;
-    let two = TestNode::start(Plan::new(2, formation), listen_again(&b).await)
-        .await
-        .unwrap();
+    let two = TestNode::start(Plan::new(2, formation), listen_again(&b).await).await.unwrap();
     let nodes = [one, two];
     formed(&nodes).await;
     for node in nodes {
@@ -84,9 +75,7 @@ async fn an_empty_node_under_a_known_id_is_refused() {
 #[tokio::test]
 async fn an_empty_node_that_meets_data_does_not_found() {
     let (listener, a) = reserve();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || one.leadership().is_leader).await;
     let (listener, b) = reserve();
     let refused = reason(TestNode::start(Plan::new(2, peers(&[(1, &a), (2, &b)])), listener).await);
@@ -98,17 +87,10 @@ async fn an_empty_node_that_meets_data_does_not_found() {
 async fn an_empty_founder_that_meets_data_later_ends() {
     let (second, b) = reserve();
     let (first, a) = reserve();
-    let two = TestNode::start(Plan::new(2, peers(&[(1, &a), (2, &b)])), second)
-        .await
-        .unwrap();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), first)
-        .await
-        .unwrap();
+    let two = TestNode::start(Plan::new(2, peers(&[(1, &a), (2, &b)])), second).await.unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), first).await.unwrap();
     let failure = two.failure().await;
-    assert!(
-        matches!(&failure, NodeFailure::Refused(text) if text.contains("already belongs to cluster")),
-        "{failure}"
-    );
+    assert!(matches!(&failure, NodeFailure::Refused(text) if text.contains("already belongs to cluster")), "{failure}");
     one.kill().await;
     two.kill().await;
 }
@@ -116,9 +98,7 @@ async fn an_empty_founder_that_meets_data_later_ends() {
 #[tokio::test]
 async fn a_node_of_another_cluster_is_refused() {
     let (listener, _) = reserve();
-    let stray = TestNode::start(Plan::new(3, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let stray = TestNode::start(Plan::new(3, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || stray.leadership().is_leader).await;
     let mut plan = stray.kill().await;
 
@@ -184,50 +164,29 @@ async fn all_nodes_restart_with_their_data() {
 #[tokio::test]
 async fn only_a_node_that_waits_is_added() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || one.leadership().is_leader).await;
 
     let (_closed, nowhere) = reserve();
     drop(_closed);
-    let request = |id, address: &str| AdminRequest::AddNode {
-        id,
-        address: address.to_owned(),
-    };
+    let request = |id, address: &str| AdminRequest::AddNode { id, address: address.to_owned() };
     let refused = one.admin(request(2, &nowhere)).await;
-    assert!(
-        matches!(&refused, Err(WriteError::Refused(text)) if text.contains("unreachable")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(WriteError::Refused(text)) if text.contains("unreachable")), "{refused:?}");
 
     let (listener, b) = reserve();
-    let other = TestNode::start(Plan::new(2, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let other = TestNode::start(Plan::new(2, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads its own", || other.leadership().is_leader).await;
     let refused = one.admin(request(2, &b)).await;
-    assert!(
-        matches!(&refused, Err(WriteError::Refused(text)) if text.contains("another cluster")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(WriteError::Refused(text)) if text.contains("another cluster")), "{refused:?}");
 
     let refused = one.admin(request(1, &b)).await;
-    assert_eq!(
-        refused,
-        Err(WriteError::Refused("node id 1 is already a member".to_owned()))
-    );
+    assert_eq!(refused, Err(WriteError::Refused("node id 1 is already a member".to_owned())));
 
     let (listener, c) = reserve();
     let founders = BTreeMap::from([(3, c.clone()), (4, nowhere)]);
-    let founder = TestNode::start(Plan::new(3, RaftBootstrap::Peers(founders)), listener)
-        .await
-        .unwrap();
+    let founder = TestNode::start(Plan::new(3, RaftBootstrap::Peers(founders)), listener).await.unwrap();
     let refused = one.admin(request(3, &c)).await;
-    assert!(
-        matches!(&refused, Err(WriteError::Refused(text)) if text.contains("--join")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(WriteError::Refused(text)) if text.contains("--join")), "{refused:?}");
     for node in [one, other, founder] {
         node.kill().await;
     }
@@ -237,23 +196,15 @@ async fn only_a_node_that_waits_is_added() {
 async fn a_client_that_says_a_peer_request_is_refused() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let (listener, a) = reserve();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || one.leadership().is_leader).await;
     let mut client = tokio::net::TcpStream::connect(&a).await.unwrap();
-    client
-        .write_all(b"*3\r\n$11\r\nRAFT.APPEND\r\n$1\r\n1\r\n$1\r\nx\r\n")
-        .await
-        .unwrap();
+    client.write_all(b"*3\r\n$11\r\nRAFT.APPEND\r\n$1\r\n1\r\n$1\r\nx\r\n").await.unwrap();
     let mut answer = String::new();
     client.read_to_string(&mut answer).await.unwrap();
     assert_eq!(answer, "-ERR RAFT requests need a RAFT.HELLO first\r\n");
     let mut client = tokio::net::TcpStream::connect(&a).await.unwrap();
-    client
-        .write_all(b"*3\r\n$10\r\nRAFT.HELLO\r\n$2\r\n99\r\n$1\r\nx\r\n")
-        .await
-        .unwrap();
+    client.write_all(b"*3\r\n$10\r\nRAFT.HELLO\r\n$2\r\n99\r\n$1\r\nx\r\n").await.unwrap();
     let mut answer = String::new();
     client.read_to_string(&mut answer).await.unwrap();
     assert_eq!(answer, "-REFUSED protocol: node 1 speaks version 1, not 99\r\n");

@@ -32,9 +32,7 @@ async fn add(through: &TestNode, id: NodeId) -> TestNode {
 #[tokio::test]
 async fn a_cluster_grows_from_one_to_three() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || one.leadership().is_leader).await;
     one.monitor("orders", 6379).await;
     let two = add(&one, 2).await;
@@ -61,10 +59,7 @@ async fn an_addition_that_was_lost_with_its_leader_is_asked_for_again() {
     let (listener, address) = reserve();
     let plan = Plan::new(4, RaftBootstrap::Join(lead.address.clone()));
     let new = TestNode::start(plan, listener).await.unwrap();
-    let request = || AdminRequest::AddNode {
-        id: 4,
-        address: address.clone(),
-    };
+    let request = || AdminRequest::AddNode { id: 4, address: address.clone() };
     let mut others = Vec::new();
     for node in nodes {
         others.push((node.address.clone(), node.kill().await));
@@ -86,10 +81,7 @@ async fn an_addition_that_was_lost_with_its_leader_is_asked_for_again() {
     let added = nodes[lead].admin(request()).await;
     assert!(matches!(added, Ok(WriteReply::Outcome { .. })), "{added:?}");
     nodes[lead].monitor("orders", 6379).await;
-    until_true("the new node goes on", || {
-        new.knows("orders") && new.voters().len() == 4
-    })
-    .await;
+    until_true("the new node goes on", || new.knows("orders") && new.voters().len() == 4).await;
     // Asked for once more, because the answer was lost.
     let again = nodes[lead].admin(request()).await;
     assert!(matches!(again, Ok(WriteReply::Outcome { .. })), "{again:?}");
@@ -102,19 +94,14 @@ async fn an_addition_that_was_lost_with_its_leader_is_asked_for_again() {
 #[tokio::test]
 async fn an_addition_that_is_given_up_at_any_moment_is_asked_for_again() {
     let (listener, _) = reserve();
-    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let one = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || one.leadership().is_leader).await;
     let mut nodes = vec![one];
     for (id, given_up_after_ms) in (2..).zip([1, 2, 4, 6, 9, 13]) {
         let (listener, address) = reserve();
         let plan = Plan::new(id, RaftBootstrap::Join(nodes[0].address.clone()));
         nodes.push(TestNode::start(plan, listener).await.unwrap());
-        let request = || AdminRequest::AddNode {
-            id,
-            address: address.clone(),
-        };
+        let request = || AdminRequest::AddNode { id, address: address.clone() };
         // Perhaps between the entry by which old and new voters decide and the one by which the new ones do.
         let limit = Duration::from_millis(given_up_after_ms);
         _ = tokio::time::timeout(limit, nodes[0].admin(request())).await;
@@ -143,28 +130,17 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
 
     let (_listener, address) = reserve();
     let refused = nodes[lead].admin(AdminRequest::AddNode { id: dead_id, address }).await;
-    assert!(
-        matches!(&refused, Err(WriteError::Refused(text)) if text.contains("was removed")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Err(WriteError::Refused(text)) if text.contains("was removed")), "{refused:?}");
 
     // The old node learns from its peers that it is out, with its data and without.
     let (listener, _) = reserve();
-    let refused = TestNode::start(dead_plan.clone(), listener)
-        .await
-        .err()
-        .expect("it is out")
-        .to_string();
+    let refused = TestNode::start(dead_plan.clone(), listener).await.err().expect("it is out").to_string();
     assert!(refused.contains("was removed"), "{refused}");
     let (listener, _) = reserve();
     let mut empty = dead_plan;
     empty.store = Arc::new(MemoryStore::new());
     empty.formation = RaftBootstrap::Join(nodes[0].address.clone());
-    let refused = TestNode::start(empty, listener)
-        .await
-        .err()
-        .expect("its id is used up")
-        .to_string();
+    let refused = TestNode::start(empty, listener).await.err().expect("its id is used up").to_string();
     assert!(refused.contains("was removed"), "{refused}");
     for node in nodes {
         node.kill().await;
@@ -184,10 +160,7 @@ async fn a_removed_leader_hands_over_and_is_told() {
     nodes.remove(lead).kill().await;
     nodes[0].monitor("orders", 6379).await;
     for node in nodes {
-        until_true("two are left", || {
-            node.voters().len() == 2 && !node.voters().contains(&id)
-        })
-        .await;
+        until_true("two are left", || node.voters().len() == 2 && !node.voters().contains(&id)).await;
         node.kill().await;
     }
 }
@@ -201,10 +174,7 @@ async fn leadership_is_handed_to_the_node_that_was_named() {
     // Asked for on the third node: forwarded.
     let moved = nodes[(lead + 2) % 3].admin(AdminRequest::TransferLeader { to }).await;
     assert_eq!(moved, Ok(WriteReply::Accepted));
-    until_true("the heir leads", || {
-        nodes[heir].leadership().is_leader && nodes[heir].handle.holds_lease()
-    })
-    .await;
+    until_true("the heir leads", || nodes[heir].leadership().is_leader && nodes[heir].handle.holds_lease()).await;
     assert!(!nodes[lead].handle.holds_lease());
     nodes[lead].monitor("orders", 6379).await;
     let refused = nodes[heir].admin(AdminRequest::TransferLeader { to: Some(9) }).await;
@@ -343,9 +313,7 @@ async fn a_transfer_that_is_abandoned_while_it_waits_for_orders_gives_the_lease_
 #[tokio::test]
 async fn an_addition_is_completed_although_its_caller_has_vanished() {
     let (listener, _) = reserve();
-    let first = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let first = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || first.leadership().is_leader).await;
     let (listener, address) = reserve();
     let plan = Plan::new(2, RaftBootstrap::Join(first.address.clone()));
@@ -398,10 +366,7 @@ async fn a_leader_that_nobody_can_connect_to_hands_over_and_is_down_until_it_is_
     until_true("it is down, although it calls the others", || down() == [moved.plan.id]).await;
     record_move(next, &moved).await;
     next.monitor("users", 6380).await;
-    until_true("it is up, and gets the log", || {
-        moved.knows("users") && down().is_empty()
-    })
-    .await;
+    until_true("it is up, and gets the log", || moved.knows("users") && down().is_empty()).await;
     for node in nodes.into_iter().chain([moved]) {
         node.kill().await;
     }

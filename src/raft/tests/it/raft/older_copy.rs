@@ -18,10 +18,7 @@ fn copy(store: &dyn Store) -> Arc<dyn Store> {
             copy.put(key, value).unwrap();
         }
     }
-    let record = |(key, value)| cfgserver_state::StateRecord {
-        key,
-        value: Some(value),
-    };
+    let record = |(key, value)| cfgserver_state::StateRecord { key, value: Some(value) };
     let records: Vec<_> = store.state().unwrap().into_iter().map(record).collect();
     copy.write_state(&records, Vec::new()).unwrap();
     Arc::new(copy)
@@ -43,9 +40,6 @@ async fn a_node_that_forgot_what_it_acknowledged_ends() {
     plan.store = older;
     let node = TestNode::start(plan, listen_again(&address).await).await.unwrap();
     let failure = node.failure().await;
-    assert!(
-        matches!(&failure, NodeFailure::Refused(why) if why.contains("older copy")),
-        "{failure}"
-    );
+    assert!(matches!(&failure, NodeFailure::Refused(why) if why.contains("older copy")), "{failure}");
     assert!(!node.knows("after-4"), "it took nothing, and so promised nothing");
 }

@@ -150,9 +150,7 @@ async fn sequences_on_all_nodes_at_once_are_all_done() {
     for node in &nodes {
         until_true("the group is there with its setting", || {
             let state = node.handle.state();
-            state
-                .group_named("orders")
-                .is_some_and(|group| group.config.parallel_syncs == 7)
+            state.group_named("orders").is_some_and(|group| group.config.parallel_syncs == 7)
         })
         .await;
     }

@@ -8,9 +8,7 @@ use super::cluster::{Plan, TestNode, Told, listen_again, monitor, reserve, until
 
 async fn one() -> TestNode {
     let (listener, _) = reserve();
-    let node = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener)
-        .await
-        .unwrap();
+    let node = TestNode::start(Plan::new(1, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || node.leadership().is_leader && node.status().ready).await;
     node
 }
@@ -28,10 +26,7 @@ async fn a_node_alone_leads_and_takes_writes() {
     // Entries that are applied together are told together.
     let is_told = |told: &Told| matches!(told, Told::Applied { revision: last, events: 1 } if *last >= revision);
     assert!(told.iter().any(is_told), "{told:?}");
-    until_true("the state machine knows the cluster", || {
-        node.handle.state().header().cluster.is_some()
-    })
-    .await;
+    until_true("the state machine knows the cluster", || node.handle.state().header().cluster.is_some()).await;
     node.kill().await;
 }
 
@@ -67,19 +62,13 @@ async fn a_data_directory_of_another_node_is_refused() {
     let mut plan = node.kill().await;
     plan.id = 2;
     let refused = TestNode::start(plan, listen_again(&address).await).await;
-    assert!(matches!(
-        refused.err(),
-        Some(StartError::OtherNode { found: 1, asked: 2 })
-    ));
+    assert!(matches!(refused.err(), Some(StartError::OtherNode { found: 1, asked: 2 })));
 }
 
 #[tokio::test]
 async fn the_last_voter_cannot_be_removed() {
     let node = one().await;
     let refused = node.admin(AdminRequest::RemoveNode { id: 1 }).await;
-    assert_eq!(
-        refused,
-        Err(WriteError::Refused("the last voter cannot be removed".to_owned()))
-    );
+    assert_eq!(refused, Err(WriteError::Refused("the last voter cannot be removed".to_owned())));
     node.kill().await;
 }

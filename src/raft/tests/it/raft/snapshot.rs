@@ -21,32 +21,20 @@ async fn a_node_that_was_down_catches_up_by_snapshot_and_tells_one_difference() 
     let goal = nodes[0].handle.state().revision();
     // Once the leader counts it as down, no request from before these writes is under way to it any more.
     let leads = leader(&nodes).await;
-    until_true("the leader counts it as down", || {
-        nodes[leads].status().peers.iter().any(|peer| peer.down)
-    })
-    .await;
+    until_true("the leader counts it as down", || nodes[leads].status().peers.iter().any(|peer| peer.down)).await;
     let behind = TestNode::start(plan, listen_again(&address).await).await.unwrap();
     until_true("it has caught up", || behind.knows("group-99") && behind.status().ready).await;
     let told = behind.sink.told();
     let [on_disk, Told::Replaced { before: from, after }, rest @ ..] = told.as_slice() else {
         panic!("first what was on disk, then one difference: {told:?}");
     };
-    assert_eq!(
-        on_disk,
-        &Told::Replaced {
-            before: 0,
-            after: before
-        }
-    );
+    assert_eq!(on_disk, &Told::Replaced { before: 0, after: before });
     assert_eq!(*from, before);
     // What was committed in the moment of the leader's first word may follow as events; nothing twice, nothing lost.
     let mut revision = *after;
     assert!(revision > before + 50, "caught up by one difference: {told:?}");
     for told in rest {
-        assert!(
-            matches!(told, Told::Applied { revision: next, .. } if *next >= revision),
-            "{told:?}"
-        );
+        assert!(matches!(told, Told::Applied { revision: next, .. } if *next >= revision), "{told:?}");
         if let Told::Applied { revision: next, .. } = told {
             revision = *next;
         }

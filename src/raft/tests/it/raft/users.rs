@@ -24,10 +24,7 @@ async fn a_write_that_was_permitted_before_users_changed_is_refused_on_every_nod
             node.handle.write_for(write, Requester { users, by })
         };
         let late = write(changed - 1).await;
-        assert!(
-            matches!(&late, Err(WriteError::Refused(text)) if text.contains("nothing was done")),
-            "{late:?}"
-        );
+        assert!(matches!(&late, Err(WriteError::Refused(text)) if text.contains("nothing was done")), "{late:?}");
         assert!(!node.knows(&format!("group-{port}")));
         write(changed).await.unwrap();
     }

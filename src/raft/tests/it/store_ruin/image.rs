@@ -25,26 +25,16 @@ impl Content {
         Ok(Self {
             incarnation: store.incarnation().to_owned(),
             log: store.read(0, u64::MAX, usize::MAX)?,
-            meta: MetaKey::ALL
-                .iter()
-                .map(|key| store.get(*key))
-                .collect::<io::Result<_>>()?,
+            meta: MetaKey::ALL.iter().map(|key| store.get(*key)).collect::<io::Result<_>>()?,
             state: store.state()?,
         })
     }
 
     /// In which way `found` is another content.
     pub(super) fn difference(&self, found: &Self) -> Option<String> {
-        let ends = |log: &[(u64, Vec<u8>)]| {
-            log.first()
-                .map(|(first, _)| *first)
-                .zip(log.last().map(|(last, _)| *last))
-        };
+        let ends = |log: &[(u64, Vec<u8>)]| log.first().map(|(first, _)| *first).zip(log.last().map(|(last, _)| *last));
         let metas = MetaKey::ALL.iter().zip(self.meta.iter().zip(&found.meta));
-        let metas: Vec<_> = metas
-            .filter(|(_, (ours, theirs))| ours != theirs)
-            .map(|(key, _)| key)
-            .collect();
+        let metas: Vec<_> = metas.filter(|(_, (ours, theirs))| ours != theirs).map(|(key, _)| key).collect();
         (self != found).then(|| {
             format!(
                 "{} log {:?} -> {:?} (same {}), other meta {metas:?}, state {} -> {} (same {})",
@@ -91,13 +81,8 @@ impl Image {
         store.put(MetaKey::Committed, filled(name, 99, 40)).unwrap();
         durably(|done| store.put_durable(MetaKey::Vote, filled(name, 99, 40), done));
         let killed = Self::killed(&store);
-        let record = StateRecord {
-            key: b"last".to_vec(),
-            value: Some(filled(name, 7, 30)),
-        };
-        store
-            .write_state(&[record], vec![(MetaKey::Applied, filled(name, 100, 30))])
-            .unwrap();
+        let record = StateRecord { key: b"last".to_vec(), value: Some(filled(name, 7, 30)) };
+        store.write_state(&[record], vec![(MetaKey::Applied, filled(name, 100, 30))]).unwrap();
         let content = Content::of(&store).unwrap();
         drop(store);
         (killed, Self { content, dir: made })
@@ -112,10 +97,7 @@ impl Image {
 
     /// The directory as a kill would leave it now.
     pub(super) fn killed(store: &RocksStore) -> Self {
-        Self {
-            content: Content::of(store).unwrap(),
-            dir: copy(store.dir()),
-        }
+        Self { content: Content::of(store).unwrap(), dir: copy(store.dir()) }
     }
 
     /// The directory after a clean end.
@@ -197,10 +179,7 @@ pub(super) fn anything(store: &RocksStore, chance: &mut Chance) {
     match chance.below(8) {
         0 | 1 => {
             // Behind a purged log nothing may be missing either.
-            let next = store
-                .last()
-                .unwrap()
-                .map_or_else(|| next_index(store), |(last, _)| last + 1);
+            let next = store.last().unwrap().map_or_else(|| next_index(store), |(last, _)| last + 1);
             let entries = (next..next + 1 + chance.below(5)).map(|index| (index, bytes(chance, 3 << 20)));
             let entries = entries.collect();
             durably(|done| store.append(entries, done));
@@ -210,9 +189,7 @@ pub(super) fn anything(store: &RocksStore, chance: &mut Chance) {
             let index = last.saturating_sub(chance.below(6));
             store.purge(index, index.to_be_bytes().to_vec()).unwrap();
         }
-        4 => store
-            .put(MetaKey::ALL[chance.below(2) as usize], bytes(chance, 400 << 10))
-            .unwrap(),
+        4 => store.put(MetaKey::ALL[chance.below(2) as usize], bytes(chance, 400 << 10)).unwrap(),
         5 => {
             let value = bytes(chance, 400 << 10);
             durably(|done| store.put_durable(MetaKey::Snapshot, value, done));
@@ -274,9 +251,7 @@ fn copy(from: &Path) -> TempDir {
         let before = lengths(from);
         let to = fast_tempdir();
         fs::create_dir(to.path().join("db")).unwrap();
-        let copied = files_below(from)
-            .iter()
-            .all(|file| fs::copy(from.join(file), to.path().join(file)).is_ok());
+        let copied = files_below(from).iter().all(|file| fs::copy(from.join(file), to.path().join(file)).is_ok());
         if copied && before.is_some() && lengths(from) == before {
             return to;
         }
@@ -286,7 +261,5 @@ fn copy(from: &Path) -> TempDir {
 fn lengths(dir: &Path) -> Option<Vec<(String, u64)>> {
     let length = |file: String| Some((fs::metadata(dir.join(&file)).ok()?.len(), file));
     let lengths = files_below(dir).into_iter().map(length);
-    lengths
-        .map(|found| found.map(|(length, file)| (file, length)))
-        .collect()
+    lengths.map(|found| found.map(|(length, file)| (file, length))).collect()
 }

@@ -77,10 +77,7 @@ impl ProxyRegistry {
             let Some(fork) = known.fork() else { continue };
             if known.is_sentinel_aware() {
                 let pools = Vec::from_iter(known.report.pools.keys());
-                subscriptions
-                    .entry((fork, known.host(), pools))
-                    .or_default()
-                    .push(known);
+                subscriptions.entry((fork, known.host(), pools)).or_default().push(known);
                 continue;
             }
             for host in known.agent_hosts() {
@@ -90,12 +87,7 @@ impl ProxyRegistry {
         let mut matched = BTreeSet::new();
         for ((fork, host, pools), same) in subscriptions {
             let tracks_all = |agent: &&&ProxyReport| pools.iter().all(|pool| agent.pools.contains_key(*pool));
-            let agents = agents
-                .get(&(fork, host))
-                .into_iter()
-                .flatten()
-                .filter(tracks_all)
-                .count();
+            let agents = agents.get(&(fork, host)).into_iter().flatten().filter(tracks_all).count();
             // Without a pool of the cluster, the subscriptions of one NetEase process cannot be told from those of several.
             let is_countable = fork == Fork::Bdrp || !pools.is_empty();
             let processes = same.iter().filter(|known| is_countable && !known.is_gone(now)).count();
@@ -113,9 +105,7 @@ impl ProxyRegistry {
         let unknown = self.proxies.values();
         let unknown =
             unknown.filter(|known| known.hides_its_ring(pool) && !matched.contains(known.report.address.as_str()));
-        let mut names = unknown
-            .filter_map(|known| Some((known.name(), known.fork()?)))
-            .collect::<BTreeMap<_, _>>();
+        let mut names = unknown.filter_map(|known| Some((known.name(), known.fork()?))).collect::<BTreeMap<_, _>>();
         let missing = self.missing.values().flatten();
         let missing = missing.filter(|one| one.kind == Fork::Bdrp && !one.has_agent);
         names.extend(missing.map(|one| (one.host.clone(), one.kind)));
@@ -131,9 +121,7 @@ impl ProxyRegistry {
     pub fn forks(&self, pool: &PoolName) -> BTreeMap<String, Fork> {
         let agents = self.proxies.values();
         let agents = agents.filter(|known| !known.is_sentinel_aware() && known.report.pools.contains_key(pool));
-        agents
-            .filter_map(|known| Some((known.report.address.clone(), known.fork()?)))
-            .collect()
+        agents.filter_map(|known| Some((known.report.address.clone(), known.fork()?))).collect()
     }
 
     /// Returns the subscribers of each node, including those that it had when it died.
@@ -173,11 +161,7 @@ impl ProxyRegistry {
     pub fn note_restart(&mut self, node: NodeId, now: Instant) {
         let before = self.subscribers(now).remove(&node).unwrap_or_default();
         self.missing.insert(node, before);
-        for known in self
-            .proxies
-            .values()
-            .filter(|known| known.node == node && known.is_bdrp_subscription())
-        {
+        for known in self.proxies.values().filter(|known| known.node == node && known.is_bdrp_subscription()) {
             self.missing_since.insert(known.host(), known.heard_at);
         }
     }
@@ -186,10 +170,7 @@ impl ProxyRegistry {
     pub(super) fn deaf_proxies(&self, patience_ms: DurationMs, now: Instant) -> Vec<ProxyRow> {
         let mut lost: BTreeMap<String, (NodeId, Instant)> = BTreeMap::new();
         for (node, subscribers) in &self.missing {
-            for subscriber in subscribers
-                .iter()
-                .filter(|one| one.kind == Fork::Bdrp && !one.has_agent)
-            {
+            for subscriber in subscribers.iter().filter(|one| one.kind == Fork::Bdrp && !one.has_agent) {
                 let since = self.missing_since.get(&subscriber.host).unwrap_or(&self.since);
                 lost.insert(subscriber.host.clone(), (*node, *since));
             }
@@ -236,8 +217,7 @@ impl ProxyRegistry {
     /// Forgets the subscribers on a host that no running node lists. Returns whether there were any.
     pub(super) fn forget_subscribers(&mut self, host: &str, now: Instant) -> bool {
         let before = self.subscribers(now);
-        self.proxies
-            .retain(|_, known| !(known.is_sentinel_aware() && known.is_gone(now) && known.host() == host));
+        self.proxies.retain(|_, known| !(known.is_sentinel_aware() && known.is_gone(now) && known.host() == host));
         for subscribers in self.missing.values_mut() {
             subscribers.retain(|one| one.host != host);
         }

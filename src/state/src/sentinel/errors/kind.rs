@@ -99,9 +99,7 @@ pub const NODE_ID_IS_USED: &str = "is already a member";
 
 /// Whether `CFG NODE ADD` was refused because of its id.
 pub fn is_node_id_taken(error: &str) -> bool {
-    [NODE_ID_WAS_USED, NODE_ID_IS_USED]
-        .iter()
-        .any(|end| error.contains(end))
+    [NODE_ID_WAS_USED, NODE_ID_IS_USED].iter().any(|end| error.contains(end))
 }
 
 /// Splits an error reply into its code and its message.
@@ -133,24 +131,15 @@ mod tests {
             (refused("region 'No leader' has no zones"), ErrorReplyKind::Generic),
             (Reply::error(FAILOVER_IN_PROGRESS), ErrorReplyKind::Other),
         ] {
-            assert!(
-                matches!(&reply, Reply::Error(text) if ErrorReplyKind::of(text) == kind),
-                "{reply:?}"
-            );
+            assert!(matches!(&reply, Reply::Error(text) if ErrorReplyKind::of(text) == kind), "{reply:?}");
         }
     }
 
     #[test]
     fn the_texts_of_earlier_releases_have_their_kind() {
         for (text, kind) in [
-            (
-                "ERR No leader can be reached. Nothing was done",
-                ErrorReplyKind::NoLeader,
-            ),
-            (
-                "ERR The group changed meanwhile. Nothing was done",
-                ErrorReplyKind::GroupChanged,
-            ),
+            ("ERR No leader can be reached. Nothing was done", ErrorReplyKind::NoLeader),
+            ("ERR The group changed meanwhile. Nothing was done", ErrorReplyKind::GroupChanged),
             (
                 "ERR The outcome is unknown: it may or may not have been done, and it was not retried",
                 ErrorReplyKind::OutcomeUnknown,

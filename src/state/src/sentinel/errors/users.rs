@@ -30,9 +30,7 @@ pub const ACL_NO_FILE: &str = "ERR This Redis instance is not configured to use 
 
 /// Returns the error for a command that the user may not run. `name` has the form `sentinel|set`.
 pub fn command_denied(name: &str) -> Reply {
-    Reply::error(format!(
-        "NOPERM this user has no permissions to run the '{name}' command"
-    ))
+    Reply::error(format!("NOPERM this user has no permissions to run the '{name}' command"))
 }
 
 /// ACL CAT: no such category.
@@ -64,9 +62,7 @@ pub fn dry_run_channel(channel: &[u8]) -> String {
 /// ACL SETUSER: a selector is not closed; `start` is the argument that opens it.
 pub fn unmatched_parenthesis(start: &[u8]) -> Reply {
     let start = echo(start);
-    Reply::error(format!(
-        "ERR Unmatched parenthesis in acl selector starting at '{start}'."
-    ))
+    Reply::error(format!("ERR Unmatched parenthesis in acl selector starting at '{start}'."))
 }
 
 /// CLIENT KILL USER: no such user.

@@ -12,36 +12,15 @@ fn a_state_that_was_behind_tells_one_difference_per_moved_group() {
     for promoted in [2, 3] {
         world.done(world.open(promoted));
         world.done(world.complete(promoted));
-        let Group {
-            id: group,
-            version: on,
-            epoch,
-            ..
-        } = world.group("g");
-        world.done(Command::EndFailover {
-            group,
-            on,
-            epoch,
-            timed_out: false,
-        });
+        let Group { id: group, version: on, epoch, .. } = world.group("g");
+        world.done(Command::EndFailover { group, on, epoch, timed_out: false });
     }
     let events = catch_up_events(&before, &world.state);
-    let expected = EventKind::Switch {
-        group: name("g"),
-        from: at(1),
-        to: at(3),
-    };
+    let expected = EventKind::Switch { group: name("g"), from: at(1), to: at(3) };
     assert_eq!(events.iter().map(|event| &event.kind).collect::<Vec<_>>(), [&expected]);
+    assert_eq!(world.group("g").primary_endpoint_at(before.revision(), AnnounceMode::Addresses), Some(at(1).into()));
     assert_eq!(
-        world
-            .group("g")
-            .primary_endpoint_at(before.revision(), AnnounceMode::Addresses),
-        Some(at(1).into())
-    );
-    assert_eq!(
-        world
-            .group("g")
-            .primary_endpoint_at(events[0].revision.unwrap(), AnnounceMode::Addresses),
+        world.group("g").primary_endpoint_at(events[0].revision.unwrap(), AnnounceMode::Addresses),
         Some(at(3).into())
     );
 }
@@ -56,10 +35,7 @@ fn the_groups_that_changed_are_found_without_looking_at_the_others() {
     assert_eq!(before.groups_changed_since(&before).count(), 0);
     world.done(Command::Remove { name: name("g7") });
     world.done(monitor("new", 300, 1));
-    world.done(Command::Set {
-        name: name("g150"),
-        settings: vec![Setting::Quorum(2)],
-    });
+    world.done(Command::Set { name: name("g150"), settings: vec![Setting::Quorum(2)] });
     let changed: Vec<_> = world.state.groups_changed_since(&before).collect();
     let gone = before.group_named("g7").unwrap().id;
     let [new, set] = ["new", "g150"].map(|name| world.state.group_named(name).unwrap());
@@ -76,11 +52,7 @@ fn a_name_that_was_monitored_again_elsewhere_meanwhile_is_a_difference() {
         world.done(monitor(group, member, 1));
     }
     let events = catch_up_events(&before, &world.state);
-    let expected = EventKind::Switch {
-        group: name("g"),
-        from: at(1),
-        to: at(5),
-    };
+    let expected = EventKind::Switch { group: name("g"), from: at(1), to: at(5) };
     assert_eq!(events.iter().map(|event| &event.kind).collect::<Vec<_>>(), [&expected]);
     assert_eq!(events[0].revision, Some(world.group("g").created));
     assert_eq!(events[0].group, Some(world.group("g").id));

@@ -24,41 +24,19 @@ fn a_failover_goes_through_its_stages_and_tells_them_in_order() {
             "WaitPromotion"
         ]
     );
-    assert_eq!(
-        world.group("g").primary,
-        at(1),
-        "the address does not change before the promotion is complete"
-    );
+    assert_eq!(world.group("g").primary, at(1), "the address does not change before the promotion is complete");
     let switched = world.done(world.complete(2));
-    assert_eq!(
-        kinds(&switched),
-        ["Promoted", "ReconfReplicas", "Switch", "Replica", "Replica"]
-    );
+    assert_eq!(kinds(&switched), ["Promoted", "ReconfReplicas", "Switch", "Replica", "Replica"]);
     let group = world.group("g");
-    assert_eq!(
-        (group.primary, group.config_epoch, group.outage.clone()),
-        (at(2), 1, None)
-    );
+    assert_eq!((group.primary, group.config_epoch, group.outage.clone()), (at(2), 1, None));
     assert!(group.members.contains_key(&at(1)), "the old primary stays a member");
 
     let steps = BTreeMap::from([(at(3), ReconfStep::Done)]);
-    let Group {
-        id, version: on, epoch, ..
-    } = group;
-    let events = world.done(Command::Reconfigured {
-        group: id,
-        on,
-        epoch,
-        steps,
-    });
+    let Group { id, version: on, epoch, .. } = group;
+    let events = world.done(Command::Reconfigured { group: id, on, epoch, steps });
     assert_eq!(kinds(&events), ["ReconfSent", "ReconfInProgress", "ReconfDone"]);
     let on = world.group("g").version;
-    let events = world.done(Command::EndFailover {
-        group: id,
-        on,
-        epoch,
-        timed_out: true,
-    });
+    let events = world.done(Command::EndFailover { group: id, on, epoch, timed_out: true });
     assert_eq!(kinds(&events), ["FailoverEndForTimeout", "FailoverEnd"]);
     assert_eq!(world.group("g").failover, None);
 }
@@ -72,25 +50,11 @@ fn one_candidate_per_epoch_for_ever() {
     world.done(world.abort(FailoverAbortReason::from("refused")));
     world.done(world.open(3));
     let failover = world.group("g").failover.unwrap();
-    assert_eq!(
-        (failover.epoch, failover.candidate),
-        (2, at(3)),
-        "an abort burns its epoch"
-    );
+    assert_eq!((failover.epoch, failover.candidate), (2, at(3)), "an abort burns its epoch");
     let (late, on) = (proof(2), world.group("g").version);
-    let stale = Command::CompletePromotion {
-        group,
-        on,
-        epoch: 1,
-        proof: late.clone(),
-    };
+    let stale = Command::CompletePromotion { group, on, epoch: 1, proof: late.clone() };
     assert_eq!(world.refused(stale), Rejection::NoSuchFailover);
-    let wrong = Command::CompletePromotion {
-        group,
-        on,
-        epoch: 2,
-        proof: late,
-    };
+    let wrong = Command::CompletePromotion { group, on, epoch: 2, proof: late };
     assert_eq!(world.refused(wrong), Rejection::NoSuchFailover);
 }
 
@@ -105,10 +69,7 @@ fn orders_of_a_failover_that_was_given_up_are_known_over_the_next_switch() {
         regions: BTreeMap::from([("bj".to_owned(), vec!["a".to_owned()])]),
         ..AppliedFile::default()
     };
-    let change = FleetChange {
-        file: Some(file),
-        ..FleetChange::default()
-    };
+    let change = FleetChange { file: Some(file), ..FleetChange::default() };
     world.done(Command::ApplyFleet { change: change.into() });
     let mut open = world.open(2);
     if let Command::OpenFailover { kind, .. } = &mut open {
@@ -116,18 +77,8 @@ fn orders_of_a_failover_that_was_given_up_are_known_over_the_next_switch() {
     }
     world.done(open);
     let fault = FailoverAbortReason::from("down");
-    let Group {
-        id: group,
-        version: on,
-        epoch,
-        ..
-    } = world.group("g");
-    world.done(Command::UndoFailover {
-        group,
-        on,
-        epoch,
-        fault: fault.clone(),
-    });
+    let Group { id: group, version: on, epoch, .. } = world.group("g");
+    world.done(Command::UndoFailover { group, on, epoch, fault: fault.clone() });
     world.done(world.abort(fault));
     let given_up = |world: &TestedState| world.group("g").given_up.into_keys().collect::<Vec<_>>();
     assert_eq!(given_up(&world), [at(1), at(2)]);
@@ -140,16 +91,10 @@ fn orders_of_a_failover_that_was_given_up_are_known_over_the_next_switch() {
 fn only_a_synced_unquarantined_known_process_is_a_candidate() {
     let mut world = TestedState::with_group();
     let spoil = |world: &mut TestedState, change: fn(&mut Member)| {
-        let Group {
-            id: group, version: on, ..
-        } = world.group("g");
+        let Group { id: group, version: on, .. } = world.group("g");
         let mut info = member(2);
         change(&mut info);
-        world.done(Command::Learn {
-            group,
-            on,
-            members: [(at(2), info)].into(),
-        });
+        world.done(Command::Learn { group, on, members: [(at(2), info)].into() });
     };
     for change in [
         |member: &mut Member| member.synced = false,

@@ -14,18 +14,11 @@ use cfgserver_state::{
 use super::{TestedState, at, member, monitor, name};
 
 fn author(operator: &str) -> RequestedBy {
-    Some(Arc::new(Author {
-        operator: operator.into(),
-        reason: "INC-4711".into(),
-        ..Author::default()
-    }))
+    Some(Arc::new(Author { operator: operator.into(), reason: "INC-4711".into(), ..Author::default() }))
 }
 
 fn set(settings: &[Setting]) -> Command {
-    Command::Set {
-        name: name("g"),
-        settings: settings.to_vec(),
-    }
+    Command::Set { name: name("g"), settings: settings.to_vec() }
 }
 
 impl TestedState {
@@ -41,18 +34,10 @@ impl TestedState {
         let before = self.state.revision();
         self.now += 1;
         let at = Timestamp(self.now);
-        let applied = apply(
-            &mut self.state,
-            &Entry {
-                by,
-                ..Entry::new(command, at)
-            },
-        );
+        let applied = apply(&mut self.state, &Entry { by, ..Entry::new(command, at) });
         self.store(&applied);
         let latest = self.state.history().before(u64::MAX).next();
-        latest
-            .filter(|(revision, _)| *revision > before)
-            .map(|(_, record)| HistoryRecord::clone(record))
+        latest.filter(|(revision, _)| *revision > before).map(|(_, record)| HistoryRecord::clone(record))
     }
 
     fn changed(&mut self, command: Command) -> Vec<ChangedValue> {
@@ -80,23 +65,12 @@ fn line(value: &ChangedValue) -> String {
 #[test]
 fn a_setting_is_kept_with_its_author_and_both_values() {
     let mut world = TestedState::with_history();
-    let record = world
-        .recorded(set(&[Setting::Quorum(3)]), author("admin1@laptop"))
-        .unwrap();
+    let record = world.recorded(set(&[Setting::Quorum(3)]), author("admin1@laptop")).unwrap();
     assert_eq!(record.by, author("admin1@laptop"));
     assert_eq!(record.at, Timestamp(world.now));
-    let HistoryEvent::Changed(changed) = record.what else {
-        panic!("an operator did it")
-    };
-    assert_eq!(
-        changed.values.iter().map(line).collect::<Vec<_>>(),
-        ["group g: quorum 2 -> 3"]
-    );
-    assert_eq!(
-        world.recorded(set(&[Setting::Quorum(3)]), None),
-        None,
-        "nothing changed"
-    );
+    let HistoryEvent::Changed(changed) = record.what else { panic!("an operator did it") };
+    assert_eq!(changed.values.iter().map(line).collect::<Vec<_>>(), ["group g: quorum 2 -> 3"]);
+    assert_eq!(world.recorded(set(&[Setting::Quorum(3)]), None), None, "nothing changed");
 
     let latest = |world: &TestedState, option: &str| {
         let (_, record) = world.state.history().latest(ObjectKind::Group, "g", option)?;
@@ -129,35 +103,17 @@ fn every_decision_of_operators_is_kept_and_nothing_that_the_leader_learns() {
     assert_eq!(made, ["group h:  - -> 127.0.0.1:7"]);
     let removed = lines(world.changed(Command::Remove { name: name("h") }));
     assert_eq!(removed, ["group h:  127.0.0.1:7 -> -"]);
-    let reads = Some(ReadOverride {
-        serves: false,
-        until: None,
-        reason: "backup".into(),
-    });
+    let reads = Some(ReadOverride { serves: false, until: None, reason: "backup".into() });
     let (group, address) = (name("g"), at(3));
-    let overridden = world.changed(Command::OverrideReads {
-        name: group,
-        address,
-        reads,
-    });
+    let overridden = world.changed(Command::OverrideReads { name: group, address, reads });
     assert_eq!(lines(overridden), ["group g: reads 127.0.0.1:3 auto -> off \"backup\""]);
     let Group { id, version: on, .. } = world.group("g");
     let forget = [at(3)].into();
     let groups = vec![ResetGroup { group: id, on, forget }];
-    assert_eq!(
-        lines(world.changed(Command::Reset { groups })),
-        ["group g: reset 127.0.0.1:3 -> -"]
-    );
+    assert_eq!(lines(world.changed(Command::Reset { groups })), ["group g: reset 127.0.0.1:3 -> -"]);
     let on = world.group("g").version;
-    let info = Member {
-        non_empty: false,
-        ..member(2)
-    };
-    let learn = Command::Learn {
-        group: id,
-        on,
-        members: [(at(2), info), (at(4), member(4))].into(),
-    };
+    let info = Member { non_empty: false, ..member(2) };
+    let learn = Command::Learn { group: id, on, members: [(at(2), info), (at(4), member(4))].into() };
     assert_eq!(world.recorded(learn, None), None);
 }
 
@@ -183,18 +139,8 @@ fn no_secret_is_kept() {
 }
 
 fn ended(world: &TestedState) -> Command {
-    let Group {
-        id: group,
-        version: on,
-        epoch,
-        ..
-    } = world.group("g");
-    Command::EndFailover {
-        group,
-        on,
-        epoch,
-        timed_out: false,
-    }
+    let Group { id: group, version: on, epoch, .. } = world.group("g");
+    Command::EndFailover { group, on, epoch, timed_out: false }
 }
 
 #[test]
@@ -207,9 +153,7 @@ fn a_failover_that_run_reports_is_automatic_and_names_the_gap_that_it_accepted()
     world.recorded(open, author("run"));
     let complete = world.complete(2);
     let record = world.recorded(complete, None).unwrap();
-    let HistoryEvent::Switched(switched) = &record.what else {
-        panic!("a switch")
-    };
+    let HistoryEvent::Switched(switched) = &record.what else { panic!("a switch") };
     assert_eq!((switched.kind, &record.by), (SwitchKind::Automatic, &None));
     let lost = switched.lost.as_ref().unwrap();
     assert_eq!(lost.instance, switched.from);
@@ -224,11 +168,7 @@ fn a_switch_has_its_phases_and_the_operator_who_wanted_it() {
         *kind = FailoverKind::Operator;
     }
     world.now += 100;
-    assert_eq!(
-        world.recorded(planned, author("admin1")),
-        None,
-        "nothing has switched yet"
-    );
+    assert_eq!(world.recorded(planned, author("admin1")), None, "nothing has switched yet");
     world.now += 41;
     let complete = world.complete(2);
     let record = world.recorded(complete, None).unwrap();
@@ -237,13 +177,8 @@ fn a_switch_has_its_phases_and_the_operator_who_wanted_it() {
     world.now += 999;
     world.done(ended(&world));
     let record = world.state.history().get(revision).unwrap();
-    let HistoryEvent::Switched(switched) = &record.what else {
-        panic!("a switch")
-    };
-    assert_eq!(
-        (switched.kind, switched.from, switched.to),
-        (SwitchKind::Planned, at(1), Some(at(2)))
-    );
+    let HistoryEvent::Switched(switched) = &record.what else { panic!("a switch") };
+    assert_eq!((switched.kind, switched.from, switched.to), (SwitchKind::Planned, at(1), Some(at(2))));
     let phases = (switched.opened_ms, switched.promoted_ms, switched.followed_ms);
     assert_eq!(phases, (None, Some(42), Some(1_000)));
     assert_eq!(switched.left_behind, 2, "neither replica was seen to follow");
@@ -258,10 +193,7 @@ fn what_two_instances_lose_with_one_switch_is_kept_for_both() {
     world.done(world.complete(2));
     let (group, switch) = (world.group("g").id, world.state.revision());
     for (port, writes) in [(3, 5), (1, 35)] {
-        let count = LossCount {
-            writes,
-            ..LossCount::default()
-        };
+        let count = LossCount { writes, ..LossCount::default() };
         let lost = LostWrites {
             instance: at(port),
             at: Timestamp(0),
@@ -289,10 +221,7 @@ fn a_clock_that_was_ahead_dates_no_later_change_and_its_own_are_known() {
     let day_ms = 24 * 3_600_000;
     let today = 400 * day_ms;
     let mut change = |quorum, at, date: Option<u64>| {
-        let entry = Entry {
-            date: date.map(Timestamp),
-            ..Entry::new(set(&[Setting::Quorum(quorum)]), Timestamp(at))
-        };
+        let entry = Entry { date: date.map(Timestamp), ..Entry::new(set(&[Setting::Quorum(quorum)]), Timestamp(at)) };
         let applied = apply(&mut world.state, &entry);
         world.store(&applied);
         world.state.revision()
@@ -322,25 +251,11 @@ fn values_with_an_end_are_recorded_as_they_were_set_after_a_clock_was_ahead() {
         world.done(Command::Noop);
         world.now = end.0 - 30_000;
         let mut lines = |command| world.changed(command).iter().map(line).collect::<Vec<_>>();
+        assert_eq!(lines(failover(AutoFailover::OffUntil(end))), ["group g: failover on -> until 1800000000"]);
+        assert_eq!(lines(failover(AutoFailover::On)), ["group g: failover until 1800000000 -> on"]);
+        let reads = Some(ReadOverride { serves: false, until: Some(end), reason: "".into() });
         assert_eq!(
-            lines(failover(AutoFailover::OffUntil(end))),
-            ["group g: failover on -> until 1800000000"]
-        );
-        assert_eq!(
-            lines(failover(AutoFailover::On)),
-            ["group g: failover until 1800000000 -> on"]
-        );
-        let reads = Some(ReadOverride {
-            serves: false,
-            until: Some(end),
-            reason: "".into(),
-        });
-        assert_eq!(
-            lines(Command::OverrideReads {
-                name: name("g"),
-                address: at(3),
-                reads
-            }),
+            lines(Command::OverrideReads { name: name("g"), address: at(3), reads }),
             ["group g: reads 127.0.0.1:3 auto -> off until 1800000000"]
         );
         let change = PlannedWorkChange::Switch(PlannedWorkMode::PausedUntil(end));
@@ -376,27 +291,15 @@ fn a_primary_that_is_not_replaced_is_kept_with_the_reason_once() {
     };
     let failed = world.switched(outage(group, on, "was never in sync"));
     let fault = failed.fault.unwrap();
-    assert!(
-        failed.to.is_none() && fault.contains("127.0.0.1:2 was never in sync"),
-        "{fault}"
-    );
+    assert!(failed.to.is_none() && fault.contains("127.0.0.1:2 was never in sync"), "{fault}");
     let on = world.group("g").version;
-    assert_eq!(
-        world.recorded(outage(group, on, "is down"), None),
-        None,
-        "the same outage"
-    );
+    assert_eq!(world.recorded(outage(group, on, "is down"), None), None, "the same outage");
 
     world.now += 9;
     world.done(world.open(2));
     world.now += 4;
     let Group { version: on, epoch, .. } = world.group("g");
-    let given_up = world.switched(Command::AbortFailover {
-        group,
-        on,
-        epoch,
-        fault: FailoverAbortReason::PrimaryBack,
-    });
+    let given_up = world.switched(Command::AbortFailover { group, on, epoch, fault: FailoverAbortReason::PrimaryBack });
     assert_eq!((given_up.to, given_up.promoted_ms), (Some(at(2)), Some(5)));
     assert_eq!(given_up.fault.as_deref(), Some("the primary was back"));
 }

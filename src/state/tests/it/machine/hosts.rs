@@ -17,13 +17,7 @@ fn away(number: u8) -> Address {
 }
 
 fn monitor_named(group: &str, primary: Address, host_name: &str) -> Command {
-    Command::Monitor {
-        name: name(group),
-        primary,
-        host: Some(host(host_name)),
-        quorum: 2,
-        settings: Vec::new(),
-    }
+    Command::Monitor { name: name(group), primary, host: Some(host(host_name)), quorum: 2, settings: Vec::new() }
 }
 
 impl TestedState {
@@ -63,9 +57,7 @@ impl TestedState {
             on: self.group(name).version,
             moves: moves.iter().map(|(from, to)| (away(*from), to.map(away))).collect(),
         };
-        Command::Relocate {
-            groups: groups.iter().map(relocation).collect(),
-        }
+        Command::Relocate { groups: groups.iter().map(relocation).collect() }
     }
 }
 
@@ -75,10 +67,7 @@ fn a_repeated_monitor_is_the_same_by_its_name_wherever_that_is() {
     let before = world.group("g");
     world.done(monitor_named("g", away(9), "a"));
     world.done(monitor_named("g", away(1), "other"));
-    assert_eq!(
-        world.refused(monitor_named("g", away(9), "other")),
-        Rejection::DuplicateName
-    );
+    assert_eq!(world.refused(monitor_named("g", away(9), "other")), Rejection::DuplicateName);
     assert_eq!(world.group("g"), before);
     let configure = |address, host_name| Command::Configure {
         name: name("g"),
@@ -132,43 +121,19 @@ fn a_primary_that_moved_is_a_switch_of_its_address_and_of_nothing_else() {
     let told = |revision, naming| group.primary_endpoint_at(revision, naming).unwrap().to_string();
     assert_eq!(told(before, AnnounceMode::Addresses), "10.0.0.1:1");
     assert_eq!(told(world.state.revision(), AnnounceMode::Addresses), "10.0.0.9:1");
-    assert_eq!(
-        [
-            told(before, AnnounceMode::Names),
-            told(world.state.revision(), AnnounceMode::Names)
-        ],
-        ["a:1", "a:1"]
-    );
-    assert!(
-        world.state.group_at(away(1)).is_none(),
-        "anybody may have the old address"
-    );
+    assert_eq!([told(before, AnnounceMode::Names), told(world.state.revision(), AnnounceMode::Names)], ["a:1", "a:1"]);
+    assert!(world.state.group_at(away(1)).is_none(), "anybody may have the old address");
 }
 
 #[test]
 fn a_member_moves_only_to_where_nobody_else_is() {
     let mut world = TestedState::with_names();
     world.done(monitor_named("other", away(6), "e"));
-    assert_eq!(
-        world.refused(world.readdress(2, 6)),
-        Rejection::AddressTaken(name("other"))
-    );
-    assert_eq!(
-        world.refused(world.readdress(2, 1)),
-        Rejection::Invalid,
-        "the primary's"
-    );
-    assert_eq!(
-        world.refused(world.readdress(1, 2)),
-        Rejection::Invalid,
-        "another name's"
-    );
+    assert_eq!(world.refused(world.readdress(2, 6)), Rejection::AddressTaken(name("other")));
+    assert_eq!(world.refused(world.readdress(2, 1)), Rejection::Invalid, "the primary's");
+    assert_eq!(world.refused(world.readdress(1, 2)), Rejection::Invalid, "another name's");
     assert_eq!(world.refused(world.readdress(1, 3)), Rejection::Invalid, "a replica's");
-    assert_eq!(
-        world.refused(world.readdress(3, 9)),
-        Rejection::Invalid,
-        "it has no name"
-    );
+    assert_eq!(world.refused(world.readdress(3, 9)), Rejection::Invalid, "it has no name");
     // An instance discovered by address before the name was resolved is the same instance.
     world.done(world.readdress(2, 3));
     assert_eq!(world.group("g").members.len(), 2);
@@ -205,9 +170,7 @@ fn who_is_forgotten_has_no_name_left() {
     let mut world = TestedState::with_names();
     let (group, on) = world.version();
     let forget = BTreeSet::from([away(2), away(3)]);
-    world.done(Command::Reset {
-        groups: vec![ResetGroup { group, on, forget }],
-    });
+    world.done(Command::Reset { groups: vec![ResetGroup { group, on, forget }] });
     assert_eq!(world.group("g").hosts.keys().copied().collect::<Vec<_>>(), [away(1)]);
 }
 
@@ -218,10 +181,7 @@ fn members_exchange_addresses_in_one_entry_and_keep_their_records() {
     world.done(world.relocate(&[("g", &[(1, Some(2)), (2, Some(1))])]));
     let group = world.group("g");
     assert_eq!((group.primary, &group.hosts[&away(2)]), (away(2), &host("a")));
-    assert_eq!(
-        (&group.members[&away(1)], &group.members[&away(2)]),
-        (&member(2), &member(1))
-    );
+    assert_eq!((&group.members[&away(1)], &group.members[&away(2)]), (&member(2), &member(1)));
     let record = world.state.history().get(world.state.revision()).unwrap();
     assert!(matches!(&record.what, HistoryEvent::Switched(switched) if switched.kind == SwitchKind::Readdressed));
 }
@@ -274,11 +234,7 @@ fn a_quarantined_replica_yields_its_address_to_a_monitor() {
     let members = BTreeMap::from([(away(3), quarantined)]);
     world.done(Command::Learn { group, on, members });
     let taken = Rejection::AddressTaken(name("g"));
-    assert_eq!(
-        world.refused(monitor_named("other", away(3), "e")),
-        taken,
-        "older nodes refuse it"
-    );
+    assert_eq!(world.refused(monitor_named("other", away(3), "e")), taken, "older nodes refuse it");
     world.done(Command::Raise { level: LEVEL });
     assert_eq!(world.refused(monitor_named("other", away(2), "e")), taken);
     world.done(monitor_named("other", away(3), "e"));
@@ -293,10 +249,8 @@ fn the_last_apply_follows_the_instances_that_its_file_gave_by_name() {
         hosts: BTreeMap::from([(away(instances[2]), host("c"))]),
         ..AppliedGroup::default()
     };
-    let change = Box::new(FleetChange {
-        applied: BTreeMap::from([(name("g"), applied([1, 2, 3]))]),
-        ..FleetChange::default()
-    });
+    let change =
+        Box::new(FleetChange { applied: BTreeMap::from([(name("g"), applied([1, 2, 3]))]), ..FleetChange::default() });
     world.done(Command::ApplyFleet { change });
     assert_eq!(world.group("g").member_named(&host("c"), 1), Some(away(3)));
     world.done(world.relocate(&[("g", &[(2, Some(8)), (3, Some(9))])]));

@@ -29,10 +29,7 @@ fn config(groups: &[&str]) -> PoolConfig {
 
 fn change(pool: &str, on: u64, groups: &[&str]) -> FleetChange {
     let config = (!groups.is_empty()).then(|| Arc::new(config(groups)));
-    FleetChange {
-        pools: BTreeMap::from([(pool_name(pool), PoolChange { on, config })]),
-        ..FleetChange::default()
-    }
+    FleetChange { pools: BTreeMap::from([(pool_name(pool), PoolChange { on, config })]), ..FleetChange::default() }
 }
 
 fn command(change: FleetChange) -> Command {
@@ -73,19 +70,9 @@ fn a_pool_gets_a_new_version_when_a_primary_has_another_address_and_not_otherwis
     let before = document(&world.state);
 
     let (group, on) = world.version();
-    let members = [(
-        at(3),
-        Member {
-            non_empty: false,
-            ..member(3)
-        },
-    )]
-    .into();
+    let members = [(at(3), Member { non_empty: false, ..member(3) })].into();
     world.done(Command::Learn { group, on, members });
-    world.done(Command::Set {
-        name: name("g"),
-        settings: vec![Setting::Quorum(1)],
-    });
+    world.done(Command::Set { name: name("g"), settings: vec![Setting::Quorum(1)] });
     world.done(monitor("other", 9, 1));
     world.done(world.open(2));
     assert_eq!(world.pool_version("p"), first, "the primaries are where they were");
@@ -99,22 +86,13 @@ fn a_pool_gets_a_new_version_when_a_primary_has_another_address_and_not_otherwis
 
     let (group, on) = world.version();
     let timed_out = false;
-    world.done(Command::EndFailover {
-        group,
-        on,
-        epoch,
-        timed_out,
-    });
+    world.done(Command::EndFailover { group, on, epoch, timed_out });
     let (group, on) = world.version();
     world.done(Command::Adopt {
         group,
         on,
         primary: at(3),
-        proof: SwitchProof {
-            run_id: run_id(3),
-            lineage: None,
-            fork: None,
-        },
+        proof: SwitchProof { run_id: run_id(3), lineage: None, fork: None },
     });
     let adopted = world.pool_version("p");
     assert!(adopted > promoted);
@@ -125,12 +103,7 @@ fn a_pool_gets_a_new_version_when_a_primary_has_another_address_and_not_otherwis
     assert_eq!(world.pool_version("p"), adopted, "names are not in the document");
     let (group, on) = world.version();
     let to = "127.0.0.9:3".parse().unwrap();
-    world.done(Command::Readdress {
-        group,
-        on,
-        from: at(3),
-        to,
-    });
+    world.done(Command::Readdress { group, on, from: at(3), to });
     assert!(world.pool_version("p") > adopted);
     assert_eq!(document(&world.state).servers[0].ip, to.ip);
 }
@@ -157,10 +130,7 @@ fn each_version_of_a_pool_is_one_event_behind_the_switch_that_made_it() {
     let switch = |event: &Event| matches!(event.kind, EventKind::Switch { .. });
     assert!(events.iter().position(switch) < Some(events.len() - 1), "{events:?}");
     // A node that catches up publishes the same topology event.
-    assert_eq!(
-        news(&catch_up_events(&before, &world.state)),
-        [("topology p".to_owned(), version)]
-    );
+    assert_eq!(news(&catch_up_events(&before, &world.state)), [("topology p".to_owned(), version)]);
     assert_eq!(news(&catch_up_events(&world.state, &world.state)), []);
     assert_eq!(world.state.pool("p").unwrap().moved, version);
 }
@@ -168,9 +138,7 @@ fn each_version_of_a_pool_is_one_event_behind_the_switch_that_made_it() {
 /// The replicas of group `g` that serve reads of pool `p`.
 fn set_readable(ports: &[u16]) -> Command {
     let replicas = ports.iter().map(|port| at(*port)).collect();
-    Command::SetReadable {
-        pools: BTreeMap::from([(pool_name("p"), BTreeMap::from([(name("g"), replicas)]))]),
-    }
+    Command::SetReadable { pools: BTreeMap::from([(pool_name("p"), BTreeMap::from([(name("g"), replicas)]))]) }
 }
 
 /// Has the proxies of pool `p` read from replicas.
@@ -195,9 +163,7 @@ fn other_regions_make_a_new_version_of_the_replicas_for_reads() {
     world.done(set_readable(&[2, 3]));
     world.done(Command::Raise { level: LEVEL });
     let apply = |network: &str, regions: &[&str]| {
-        let regions = regions
-            .iter()
-            .map(|region| ((*region).to_owned(), vec!["a".to_owned()]));
+        let regions = regions.iter().map(|region| ((*region).to_owned(), vec!["a".to_owned()]));
         command(FleetChange {
             file: Some(AppliedFile {
                 zones: BTreeMap::from([("a".to_owned(), vec![network.to_owned()])]),
@@ -208,11 +174,7 @@ fn other_regions_make_a_new_version_of_the_replicas_for_reads() {
         })
     };
     let everywhere = "0.0.0.0/0";
-    assert_eq!(
-        news(&world.done(apply(everywhere, &[]))),
-        [],
-        "zones alone are no regions"
-    );
+    assert_eq!(news(&world.done(apply(everywhere, &[]))), [], "zones alone are no regions");
     assert_eq!(reads(&world).regions, []);
     let version = world.pool_version("p");
     for (network, regions, region) in [
@@ -228,21 +190,13 @@ fn other_regions_make_a_new_version_of_the_replicas_for_reads() {
         assert!(replicas.all(|replica| replica.region == region), "{reads:?}");
         assert_eq!(news(&world.done(apply(network, regions))), [], "as it was");
     }
-    assert_eq!(
-        world.pool_version("p"),
-        version,
-        "no proxy that reads from primaries restarts"
-    );
+    assert_eq!(world.pool_version("p"), version, "no proxy that reads from primaries restarts");
 }
 
 #[test]
 fn replicas_for_reads_have_a_version_of_their_own() {
     let mut world = with_pool();
-    assert_eq!(
-        news(&world.done(set_readable(&[2, 3]))),
-        [],
-        "no proxy of this pool reads from replicas"
-    );
+    assert_eq!(news(&world.done(set_readable(&[2, 3]))), [], "no proxy of this pool reads from replicas");
     read_from_replicas(&mut world);
     let version = world.pool_version("p");
     // The primary and non-members are ignored as read replicas.
@@ -250,23 +204,13 @@ fn replicas_for_reads_have_a_version_of_their_own() {
     let first = world.state.revision();
     assert_eq!(news(&events), [("reads p".to_owned(), first)]);
     assert_eq!((reads(&world).version, world.pool_version("p")), (first, version));
-    assert_eq!(
-        reads(&world).nearest_replicas("").values().next().unwrap(),
-        &[at(2), at(3)].into()
-    );
+    assert_eq!(reads(&world).nearest_replicas("").values().next().unwrap(), &[at(2), at(3)].into());
     assert_eq!(news(&world.done(set_readable(&[2, 3]))), [], "as it was");
     let opened = world.open(2);
     world.done(opened);
     let events = world.done(world.complete(2));
-    assert_eq!(
-        news(&events).len(),
-        2,
-        "the promoted one is no replica any more: {events:?}"
-    );
-    assert_eq!(
-        reads(&world).nearest_replicas("").values().next().unwrap(),
-        &[at(3)].into()
-    );
+    assert_eq!(news(&events).len(), 2, "the promoted one is no replica any more: {events:?}");
+    assert_eq!(reads(&world).nearest_replicas("").values().next().unwrap(), &[at(3)].into());
     let on = world.state.pool("p").unwrap().changed;
     world.done(command(change("p", on, &["g"])));
     let pool = world.state.pool("p").unwrap();
@@ -303,16 +247,8 @@ fn a_group_that_a_pool_uses_can_be_removed_only_with_the_pool_changed() {
 fn what_has_changed_since_the_plan_is_not_overwritten() {
     let mut world = with_pool();
     let on = world.state.pool("p").unwrap().changed;
-    assert_eq!(
-        world.refused(command(change("p", 0, &["g"]))),
-        Rejection::Moved,
-        "it exists"
-    );
-    assert_eq!(
-        world.refused(command(change("q", on, &["g"]))),
-        Rejection::Moved,
-        "it is gone"
-    );
+    assert_eq!(world.refused(command(change("p", 0, &["g"]))), Rejection::Moved, "it exists");
+    assert_eq!(world.refused(command(change("q", on, &["g"]))), Rejection::Moved, "it is gone");
     assert_eq!(world.refused(command(change("p", on - 1, &["g"]))), Rejection::Moved);
     // A failover does not count as a change of the pool's configuration.
     let (group, on_group) = world.version();
@@ -320,22 +256,11 @@ fn what_has_changed_since_the_plan_is_not_overwritten() {
         group,
         on: on_group,
         primary: at(2),
-        proof: SwitchProof {
-            run_id: run_id(2),
-            lineage: None,
-            fork: None,
-        },
+        proof: SwitchProof { run_id: run_id(2), lineage: None, fork: None },
     });
     world.done(command(change("p", on, &["g"])));
-    let gone = FleetChange {
-        removed: BTreeMap::from([(name("h"), 1)]),
-        ..FleetChange::default()
-    };
-    assert_eq!(
-        world.refused(command(gone)),
-        Rejection::Moved,
-        "another group has the name"
-    );
+    let gone = FleetChange { removed: BTreeMap::from([(name("h"), 1)]), ..FleetChange::default() };
+    assert_eq!(world.refused(command(gone)), Rejection::Moved, "another group has the name");
 }
 
 #[test]
@@ -352,16 +277,9 @@ fn an_apply_is_done_as_a_whole_or_not_at_all() {
     assert_eq!(world.refused(command(unknown)), Rejection::NoSuchGroup);
 
     let events = world.done(command(all.clone()));
-    assert_eq!(
-        events.len(),
-        4,
-        "+monitor, +slave for each replica, and +topology: {events:?}"
-    );
+    assert_eq!(events.len(), 4, "+monitor, +slave for each replica, and +topology: {events:?}");
     let group = world.group("p-new");
-    assert_eq!(
-        (group.primary, group.config.down_after_ms, group.config.quorum),
-        (at(11), 3_000, 2)
-    );
+    assert_eq!((group.primary, group.config.down_after_ms, group.config.quorum), (at(11), 3_000, 2));
     assert!(group.members[&at(12)].joining && !group.members[&at(11)].joining);
     let applied = AppliedGroup {
         instances: vec![at(11), at(12), at(13)],
@@ -396,9 +314,7 @@ fn large_fleet(pools: u16) -> FleetChange {
             servers.push(PoolServer { name, weight, group });
         }
         let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers)));
-        change
-            .pools
-            .insert(pool_name(&format!("pool{pool:04}")), PoolChange { on: 0, config });
+        change.pools.insert(pool_name(&format!("pool{pool:04}")), PoolChange { on: 0, config });
     }
     change
 }

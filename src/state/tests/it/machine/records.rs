@@ -26,11 +26,7 @@ fn a_process_that_two_groups_have_seen_is_known_in_both_before_and_after_a_resta
     let (first, second) = (world.group("g").id, world.group("h").id);
     let on = world.group("h").version;
     let members = [(at(7), member(2))].into();
-    world.done(Command::Learn {
-        group: second,
-        on,
-        members,
-    });
+    world.done(Command::Learn { group: second, on, members });
     let known = |state: &State| state.groups_of_run_id(&run_id(2)).collect::<Vec<_>>();
     let related = |state: &State| state.groups_of_replid("aaaa").collect::<Vec<_>>();
     assert_eq!(known(&world.state), [first, second]);
@@ -59,16 +55,10 @@ fn records_that_could_not_be_written_together_are_refused() {
     refused(&|records| drop(records.remove(&b"h"[..])), "0 headers");
     refused(&|records| moved(records, 1, 2), "not where it belongs");
     refused(&|records| moved(records, 2, 9), "not where it belongs");
-    refused(
-        &|records| records.get_mut(&key(1)).unwrap().push(0),
-        "goes on behind its end",
-    );
+    refused(&|records| records.get_mut(&key(1)).unwrap().push(0), "goes on behind its end");
     // The header is older than the group records.
     let earlier = stored(&State::default())[&b"h"[..]].clone();
-    refused(
-        &|records| drop(records.insert(b"h".to_vec(), earlier.clone())),
-        "beyond the last one",
-    );
+    refused(&|records| drop(records.insert(b"h".to_vec(), earlier.clone())), "beyond the last one");
     // A record from another state's history gives two groups the same name.
     let mut other = TestedState::default();
     other.done(monitor("g", 8, 1));
@@ -91,16 +81,8 @@ fn a_priority_alone_is_kept_without_a_new_version_and_outlasts_leaders_that_do_n
     let before = world.group("g");
     let (group, on) = (before.id, before.version);
     let learn = |priority: Option<u32>, synced: bool| {
-        let info = Member {
-            priority,
-            synced,
-            ..member(2)
-        };
-        Command::Learn {
-            group,
-            on,
-            members: [(at(2), info)].into(),
-        }
+        let info = Member { priority, synced, ..member(2) };
+        Command::Learn { group, on, members: [(at(2), info)].into() }
     };
     let revision = world.state.revision();
     let applied = world.apply(learn(Some(0), true));

@@ -57,13 +57,7 @@ fn scripts_are_kept_and_an_empty_one_is_none() {
         Setting::ClientReconfigScript("/bin/b".to_owned()),
     ]));
     let config = world.group("g").config;
-    assert_eq!(
-        (
-            config.notification_script.as_str(),
-            config.client_reconfig_script.as_str()
-        ),
-        ("/bin/a", "/bin/b")
-    );
+    assert_eq!((config.notification_script.as_str(), config.client_reconfig_script.as_str()), ("/bin/a", "/bin/b"));
     survives(&world.state);
     world.done(set(vec![Setting::NotificationScript(String::new())]));
     assert_eq!(world.group("g").config.notification_script, "");
@@ -73,20 +67,9 @@ fn scripts_are_kept_and_an_empty_one_is_none() {
 fn a_new_group_begins_with_the_settings_of_its_monitor_and_a_repeat_changes_none() {
     let mut world = TestedState::default();
     let with = |ms: u64| {
-        let Command::Monitor {
-            name, primary, quorum, ..
-        } = monitor("g", 1, 2)
-        else {
-            unreachable!()
-        };
+        let Command::Monitor { name, primary, quorum, .. } = monitor("g", 1, 2) else { unreachable!() };
         let settings = vec![Setting::DownAfterMs(ms)];
-        Command::Monitor {
-            host: None,
-            name,
-            primary,
-            quorum,
-            settings,
-        }
+        Command::Monitor { host: None, name, primary, quorum, settings }
     };
     world.done(with(500));
     assert_eq!(world.group("g").config.down_after_ms, 500);
@@ -141,15 +124,7 @@ fn what_a_node_announces_goes_with_the_node() {
 fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
     let mut world = TestedState::with_group();
     let open = |world: &TestedState, kind| match world.open(2) {
-        Command::OpenFailover {
-            group,
-            on,
-            candidate,
-            run_id,
-            votes,
-            silent_ms: None,
-            ..
-        } => Command::OpenFailover {
+        Command::OpenFailover { group, on, candidate, run_id, votes, silent_ms: None, .. } => Command::OpenFailover {
             group,
             on,
             kind,
@@ -189,12 +164,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
 }
 
 fn found(defaults: InitialDefaults) -> Command {
-    Command::Found {
-        cluster: ClusterId("c".into()),
-        level: LEVEL,
-        protected: false,
-        defaults,
-    }
+    Command::Found { cluster: ClusterId("c".into()), level: LEVEL, protected: false, defaults }
 }
 
 /// Returns down-after of the group `g`, and where it comes from.
@@ -230,19 +200,11 @@ fn a_group_from_before_the_bootstrap_entry_gets_the_initial_defaults() {
 fn only_the_first_bootstrap_entry_sets_initial_defaults_and_a_recovery_keeps_them() {
     let (none, some) = (InitialDefaults::default(), InitialDefaults::recommended());
     let older = some.up_to_level(INITIAL_DEFAULTS_LEVEL);
-    for (first, second, level) in [
-        (&none, &some, 1),
-        (&older, &none, INITIAL_DEFAULTS_LEVEL),
-        (&some, &none, 11),
-    ] {
+    for (first, second, level) in [(&none, &some, 1), (&older, &none, INITIAL_DEFAULTS_LEVEL), (&some, &none, 11)] {
         let mut world = TestedState::default();
         world.done(found(first.clone()));
         world.done(found(second.clone()));
-        assert_eq!(
-            world.state.header().level,
-            level,
-            "a raised level ends the rollback period"
-        );
+        assert_eq!(world.state.header().level, level, "a raised level ends the rollback period");
         let recovered = world.state.rebootstrapped(1, Timestamp(9));
         assert_eq!(recovered.header().initial_defaults, *first);
     }

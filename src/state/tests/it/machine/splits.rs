@@ -23,11 +23,7 @@ fn server(text: &str) -> ServerName {
 
 /// A pool with these servers, each with its group.
 fn apply(pool: &str, on: u64, servers: &[(&str, &str)]) -> FleetChange {
-    let servers = servers.iter().map(|(text, group)| PoolServer {
-        name: server(text),
-        weight: 1,
-        group: name(group),
-    });
+    let servers = servers.iter().map(|(text, group)| PoolServer { name: server(text), weight: 1, group: name(group) });
     let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers.collect())));
     FleetChange {
         pools: BTreeMap::from([(PoolName::new(pool).unwrap(), PoolChange { on, config })]),
@@ -44,10 +40,7 @@ fn command(change: FleetChange) -> Command {
 fn splitting() -> TestedState {
     let mut world = TestedState::with_group();
     world.done(Command::Raise { level: LEVEL });
-    world.done(Command::Set {
-        name: name("g"),
-        settings: vec![Setting::AuthUser("watcher".to_owned())],
-    });
+    world.done(Command::Set { name: name("g"), settings: vec![Setting::AuthUser("watcher".to_owned())] });
     let (group, on) = world.version();
     let members = [4, 5].map(|port| (at(port), member(port))).into();
     world.done(Command::Learn { group, on, members });
@@ -80,31 +73,20 @@ fn open(world: &TestedState) -> Command {
         on,
         candidate: at(2),
         run_id: run_id(2),
-        twin: SplitCandidate {
-            address: at(4),
-            run_id: run_id(4),
-        },
+        twin: SplitCandidate { address: at(4), run_id: run_id(4) },
     }
 }
 
 fn complete(world: &TestedState) -> Command {
     let (group, on) = world.version();
-    Command::CompleteSplit {
-        group,
-        on,
-        epoch: world.group("g").epoch,
-        proof: proof(2),
-        twin: proof(4),
-    }
+    Command::CompleteSplit { group, on, epoch: world.group("g").epoch, proof: proof(2), twin: proof(4) }
 }
 
 /// Server and port of each line of the document for proxies, with the group that it follows.
 fn routes(world: &TestedState) -> Vec<(String, String, u16)> {
     let document = world.state.topology(world.state.pool("p").unwrap());
     let servers = document.servers.into_iter();
-    servers
-        .map(|one| (one.name.to_string(), one.group.to_string(), one.port))
-        .collect()
+    servers.map(|one| (one.name.to_string(), one.group.to_string(), one.port)).collect()
 }
 
 fn route(server: &str, group: &str, port: u16) -> (String, String, u16) {
@@ -123,11 +105,7 @@ fn switches(events: Vec<Event>) -> Vec<(String, u16)> {
 fn both_halves_get_their_primaries_at_once() {
     let mut world = splitting();
     let version = world.state.revision();
-    assert_eq!(
-        world.state.pool("p").unwrap().version,
-        version,
-        "proxies learn the name"
-    );
+    assert_eq!(world.state.pool("p").unwrap().version, version, "proxies learn the name");
     assert_eq!(routes(&world), [route("s", "g", 1), route("t", "n", 1)]);
     world.done(open(&world));
     let events = world.done(complete(&world));
@@ -136,16 +114,10 @@ fn both_halves_get_their_primaries_at_once() {
     let (kept, new) = (world.group("g"), world.group("n"));
     assert_eq!(kept.members.keys().copied().collect::<Vec<_>>(), [at(2), at(3)]);
     assert_eq!(new.members.keys().copied().collect::<Vec<_>>(), [at(4), at(5)]);
-    assert_eq!(
-        new.config.auth_user, "watcher",
-        "its instances have the login of their old group"
-    );
+    assert_eq!(new.config.auth_user, "watcher", "its instances have the login of their old group");
     let former = |world: &TestedState| {
         let membership = world.state.membership(world.group("g").id).cloned().unwrap_or_default();
-        (
-            membership.left.contains_key(&at(1)),
-            membership.joining.contains_key(&at(1)),
-        )
+        (membership.left.contains_key(&at(1)), membership.joining.contains_key(&at(1)))
     };
     assert_eq!(former(&world), (true, false), "it serves nobody");
     let is_past_cancel =
@@ -154,20 +126,15 @@ fn both_halves_get_their_primaries_at_once() {
 
     let step = |world: &TestedState, change: fn(u64) -> SplitChange| {
         let on = world.state.pool("p").unwrap().splits[&name("n")].version;
-        let change = PlannedWorkChange::Split {
-            pool: pool(),
-            group: name("n"),
-            change: change(on),
-        };
+        let change = PlannedWorkChange::Split { pool: pool(), group: name("n"), change: change(on) };
         Command::Planned { change }
     };
     world.done(step(&world, |on| SplitChange::Followed { on }));
     assert_eq!(former(&world), (false, true), "it copies the half that its group keeps");
     assert_eq!(is_past_cancel(&world), [true; 2]);
-    for group in [
-        |on| SplitChange::Cleaned { on, group: name("g") },
-        |on| SplitChange::Cleaned { on, group: name("n") },
-    ] {
+    for group in
+        [|on| SplitChange::Cleaned { on, group: name("g") }, |on| SplitChange::Cleaned { on, group: name("n") }]
+    {
         world.done(step(&world, group));
     }
     assert_eq!(world.state.splits().count(), 0);
@@ -188,10 +155,7 @@ fn a_split_that_is_called_off_leaves_one_group() {
     let opening = open(&world);
     assert!(!world.state.is_only_finishing_split(&world.group("g")));
     let cancel = |world: &TestedState| Command::Planned {
-        change: PlannedWorkChange::Members {
-            group: world.group("g").id,
-            change: MembersChange::Cancel,
-        },
+        change: PlannedWorkChange::Members { group: world.group("g").id, change: MembersChange::Cancel },
     };
     world.done(cancel(&world));
     let leaving = world.state.membership(world.group("g").id).unwrap().leaving.clone();
@@ -204,13 +168,7 @@ fn a_split_that_is_called_off_leaves_one_group() {
     assert_eq!(late.refused(cancel(&late)), Rejection::InProgress);
     // The pool is removed while both candidates are promoted.
     late.done(command(FleetChange {
-        pools: BTreeMap::from([(
-            pool(),
-            PoolChange {
-                on: late.state.pool("p").unwrap().changed,
-                config: None,
-            },
-        )]),
+        pools: BTreeMap::from([(pool(), PoolChange { on: late.state.pool("p").unwrap().changed, config: None })]),
         ..FleetChange::default()
     }));
     late.done(complete(&late));
@@ -247,10 +205,7 @@ fn parted() -> TestedState {
     world.done(open(&world));
     let (group, on) = world.version();
     let promoted = |port| SwitchProof {
-        lineage: Some(Lineage {
-            replid: format!("half-{port}").into(),
-            replid2: Some("aaaa".into()),
-        }),
+        lineage: Some(Lineage { replid: format!("half-{port}").into(), replid2: Some("aaaa".into()) }),
         ..proof(port)
     };
     world.done(Command::CompleteSplit {
@@ -267,10 +222,7 @@ fn parted() -> TestedState {
 fn seen(world: &mut TestedState, group: &str, process: u16, replid: &str, replid2: Option<&str>) {
     let known = world.group(group);
     let mut member = member(process);
-    member.lineage = Some(Lineage {
-        replid: replid.into(),
-        replid2: replid2.map(Into::into),
-    });
+    member.lineage = Some(Lineage { replid: replid.into(), replid2: replid2.map(Into::into) });
     let (group, on) = (known.id, known.version);
     let members = BTreeMap::from([(known.primary, member)]);
     world.done(Command::Learn { group, on, members });
@@ -291,15 +243,9 @@ fn a_half_keeps_its_data_over_restarts_and_failovers_that_descend_from_it() {
     assert_eq!(half(&world), Some(HalfData::Lost), "however long it runs");
     assert_eq!(world.state.half_data(&world.group("n")), Some(HalfData::Kept));
     let group = world.group("g").id;
-    let change = |change| Command::Planned {
-        change: PlannedWorkChange::Members { group, change },
-    };
+    let change = |change| Command::Planned { change: PlannedWorkChange::Members { group, change } };
     world.done(change(MembersChange::Resume));
-    assert_eq!(
-        half(&world),
-        Some(HalfData::Lost),
-        "the former primary has the last copy"
-    );
+    assert_eq!(half(&world), Some(HalfData::Lost), "the former primary has the last copy");
     world.done(change(MembersChange::Forget { address: at(1) }));
     world.done(change(MembersChange::Resume));
     assert_eq!(half(&world), Some(HalfData::Kept), "an operator goes on with it");
@@ -312,20 +258,13 @@ fn the_former_primary_can_be_given_a_half_back() {
         let member = Box::new(member(1));
         let change = MembersChange::TakeBack { address, member };
         let group = world.group("g").id;
-        Command::Planned {
-            change: PlannedWorkChange::Members { group, change },
-        }
+        Command::Planned { change: PlannedWorkChange::Members { group, change } }
     };
     assert_eq!(world.state.former_primary(&world.group("g")), Some(at(1)));
     assert_eq!(world.refused(take_back(&world, at(9))), Rejection::Moved, "a stranger");
     // End the failover that split the group.
     let group = world.group("g");
-    world.done(Command::EndFailover {
-        group: group.id,
-        on: group.version,
-        epoch: group.epoch,
-        timed_out: false,
-    });
+    world.done(Command::EndFailover { group: group.id, on: group.version, epoch: group.epoch, timed_out: false });
     world.done(take_back(&world, at(1)));
     let group = world.group("g");
     let failover = group.failover.unwrap();
@@ -336,10 +275,7 @@ fn the_former_primary_can_be_given_a_half_back() {
 
 #[test]
 fn both_halves_keep_confirming_replicas_and_know_which_instances_have_a_minimum() {
-    let set = |replicas| Command::Set {
-        name: name("g"),
-        settings: vec![Setting::ConfirmingReplicas(replicas)],
-    };
+    let set = |replicas| Command::Set { name: name("g"), settings: vec![Setting::ConfirmingReplicas(replicas)] };
     let mut world = splitting();
     world.done(set(1));
     world.done(open(&world));
@@ -350,9 +286,5 @@ fn both_halves_keep_confirming_replicas_and_know_which_instances_have_a_minimum(
     world.done(set(0));
     let configured = |group| world.group(group).durability.clone().unwrap().configured.clone();
     assert_eq!(configured("g"), BTreeSet::from([at(1), at(2)]));
-    assert_eq!(
-        configured("n"),
-        BTreeSet::from([at(1), at(4)]),
-        "either half can take the former primary back"
-    );
+    assert_eq!(configured("n"), BTreeSet::from([at(1), at(4)]), "either half can take the former primary back");
 }

@@ -19,10 +19,7 @@ fn delete(names: &[&str]) -> Command {
 fn users_are_set_changed_and_deleted() {
     let mut world = TestedState::default();
     world.done(monitor("g", 1, 1));
-    assert!(
-        world.done(set("joe", "on >x +ping")).is_empty(),
-        "no event tells of users"
-    );
+    assert!(world.done(set("joe", "on >x +ping")).is_empty(), "no event tells of users");
     let made = world.state.users().get("joe").unwrap().clone();
     assert_eq!((made.created, world.state.header().users_changed), (2, 2));
 
@@ -48,10 +45,7 @@ fn a_wrong_rule_changes_nothing_and_the_default_user_stays() {
     let mut world = TestedState::default();
     world.done(set("default", "resetpass >x"));
     let refused = world.refused(set("default", "off nonsense"));
-    assert!(
-        matches!(&refused, Rejection::User(text) if text.contains("'nonsense': Syntax error")),
-        "{refused:?}"
-    );
+    assert!(matches!(&refused, Rejection::User(text) if text.contains("'nonsense': Syntax error")), "{refused:?}");
     assert_eq!(world.refused(delete(&["default"])), Rejection::Invalid);
     assert!(world.state.users().default_user().enabled);
 }

@@ -19,9 +19,7 @@ const OTHERS_MAX: usize = 10;
 
 /// How many full copies were made of the data of these instances.
 fn copies<'a>(instances: impl Iterator<Item = &'a Redis>) -> usize {
-    instances
-        .map(|redis| redis.info("sync_full").parse::<usize>().expect("a number"))
-        .sum()
+    instances.map(|redis| redis.info("sync_full").parse::<usize>().expect("a number")).sum()
 }
 
 /// `CFGSERVER_MOVED_GROUPS=30 CFGSERVER_MOVED_KILLS=5 CFGSERVER_MOVED_GROUPS_MIB=32` for the whole run; the figures are printed.
@@ -36,26 +34,12 @@ fn groups_move_while_one_leader_after_the_other_is_killed_and_nothing_is_copied_
     let groups: Vec<Group> = (0..count).map(|number| group(&world, number)).collect();
     groups.iter().for_each(|group| group.members[0].fill(mib));
     monitor(&mut cluster, &groups);
-    assert_eq!(
-        run(&cluster.nodes[0], &["changes", "resume"]),
-        (0, "Resumed maintenance.\n".to_owned())
-    );
-    let new: Vec<[Redis; 2]> = groups
-        .iter()
-        .map(|_| NEW_HOSTS.map(|host| start(&world, host, None)))
-        .collect();
+    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, "Resumed maintenance.\n".to_owned()));
+    let new: Vec<[Redis; 2]> = groups.iter().map(|_| NEW_HOSTS.map(|host| start(&world, host, None))).collect();
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
-    let writers: Vec<Writer> = groups
-        .iter()
-        .map(|group| Writer::with_rests(&ports, &group.name))
-        .collect();
+    let writers: Vec<Writer> = groups.iter().map(|group| Writer::with_rests(&ports, &group.name)).collect();
 
-    let all = || {
-        groups
-            .iter()
-            .flat_map(|group| &group.members)
-            .chain(new.iter().flatten())
-    };
+    let all = || groups.iter().flat_map(|group| &group.members).chain(new.iter().flatten());
     let (before, wanted) = (copies(all()), 2 * count);
     let began = now();
     for (number, (group, new)) in groups.iter().zip(&new).enumerate() {
@@ -64,9 +48,7 @@ fn groups_move_while_one_leader_after_the_other_is_killed_and_nothing_is_copied_
     for kill in 0..kills {
         // The next one while the next copy is on its way.
         let made = wanted * kill / kills;
-        wait_until("the next copy has begun", 6 * FAILOVER, || {
-            copies(all()) > before + made
-        });
+        wait_until("the next copy has begun", 6 * FAILOVER, || copies(all()) > before + made);
         let leader = cluster.leader();
         cluster.nodes[leader].kill();
         cluster.leader();
@@ -74,10 +56,7 @@ fn groups_move_while_one_leader_after_the_other_is_killed_and_nothing_is_copied_
         cluster.nodes[leader].wait_ready();
     }
     wait_moved(&cluster, 0);
-    println!(
-        "{count} groups of {mib} MiB, {kills} kills: moved in {:?}",
-        now() - began
-    );
+    println!("{count} groups of {mib} MiB, {kills} kills: moved in {:?}", now() - began);
     assert_eq!(copies(all()) - before, wanted, "each new instance copies once");
     for ((group, new), writer) in groups.iter().zip(&new).zip(writers) {
         let primary = cluster.nodes[0].primary_of(&group.name);
@@ -108,18 +87,13 @@ fn primaries_that_die_in_the_middle_of_a_move_are_replaced_as_fast_as_others_tim
     let mut groups: Vec<Group> = (0..count).map(|number| group(&world, number)).collect();
     groups[..moving].iter().for_each(|group| group.members[0].fill(mib));
     monitor(&mut cluster, &groups);
-    let new: Vec<[Redis; 2]> = (0..moving)
-        .map(|_| NEW_HOSTS.map(|host| start(&world, host, None)))
-        .collect();
+    let new: Vec<[Redis; 2]> = (0..moving).map(|_| NEW_HOSTS.map(|host| start(&world, host, None))).collect();
     for (number, (group, new)) in groups.iter().zip(&new).enumerate() {
         begin_move(&cluster, number, group, new);
     }
     let subscriber = Subscriber::everything(cluster.nodes[0].port);
     // Off until now: all begin together, and few have moved when the primaries die.
-    assert_eq!(
-        run(&cluster.nodes[0], &["changes", "resume"]),
-        (0, "Resumed maintenance.\n".to_owned())
-    );
+    assert_eq!(run(&cluster.nodes[0], &["changes", "resume"]), (0, "Resumed maintenance.\n".to_owned()));
     wait_until("some copies are made", FAILOVER, || {
         copies(groups[..moving].iter().map(|group| &group.members[1])) > moving / 4
     });
@@ -134,9 +108,7 @@ fn primaries_that_die_in_the_middle_of_a_move_are_replaced_as_fast_as_others_tim
     }
     let times = wait_for("all primaries are replaced", FAILOVER, || {
         let events = subscriber.heard();
-        let times = killed
-            .iter()
-            .map(|(number, name, at)| Some((*number, replaced_after(&events, name, *at)?)));
+        let times = killed.iter().map(|(number, name, at)| Some((*number, replaced_after(&events, name, *at)?)));
         times.collect::<Option<Vec<(usize, Duration)>>>()
     });
     let times = |is_wanted: &dyn Fn(usize) -> bool| {

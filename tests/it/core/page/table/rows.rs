@@ -43,10 +43,7 @@ fn add_keys(redis: &Redis, count: u32) {
 
 fn fail_over(scene: &Scene<'_>) {
     let plan = scene.must(&["failover", GROUP, "--dry-run"]);
-    assert!(
-        plan.contains("has not replied") && plan.contains("may be lost"),
-        "{plan}"
-    );
+    assert!(plan.contains("has not replied") && plan.contains("may be lost"), "{plan}");
     scene.must(&["failover", GROUP, "--yes"]);
 }
 
@@ -57,9 +54,7 @@ fn disk(lab: &Lab) -> PathBuf {
 
 /// Adds a replica as the second member.
 fn with_replica(mut group: Group, replica: Redis) -> Group {
-    wait_until("the replica is in sync", SOON, || {
-        replica.follows(group.members[0].port)
-    });
+    wait_until("the replica is in sync", SOON, || replica.follows(group.members[0].port));
     group.members.insert(1, replica);
     group
 }
@@ -164,11 +159,7 @@ pub(super) const INCIDENTS: &[Incident] = &[
     Incident {
         name: "output buffer too small",
         start: |lab| {
-            let options = [
-                "appendonly no",
-                "repl-backlog-size 16kb",
-                "client-output-buffer-limit replica 128kb 0 0",
-            ];
+            let options = ["appendonly no", "repl-backlog-size 16kb", "client-output-buffer-limit replica 128kb 0 0"];
             Some(Scene::start(lab, 1, &options))
         },
         accident: |scene| {
@@ -179,10 +170,7 @@ pub(super) const INCIDENTS: &[Incident] = &[
             scene.replica().restart_empty();
         },
         kind: "replica-stuck",
-        words: &[
-            "overflow an output buffer of 128 KiB",
-            "client-output-buffer-limit replica",
-        ],
+        words: &["overflow an output buffer of 128 KiB", "client-output-buffer-limit replica"],
         on_page: "client-output-buffer-limit replica",
         remedy: |scene| set(scene.primary(), "client-output-buffer-limit", "replica 256mb 0 0"),
     },
@@ -193,10 +181,7 @@ pub(super) const INCIDENTS: &[Incident] = &[
             let primary = Redis::start_program(lab, &newer, &[]);
             let start = || Redis::start_program(lab, &newer, &[&replicaof(&primary)]);
             let replicas = [start(), start()];
-            let group = Group {
-                name: GROUP.to_owned(),
-                members: vec![primary],
-            };
+            let group = Group { name: GROUP.to_owned(), members: vec![primary] };
             Some(Scene::of(lab, replicas.into_iter().fold(group, with_replica), &[]))
         },
         accident: |scene| scene.replica().upgrade(Path::new("redis-server")),
@@ -344,11 +329,7 @@ pub(super) const INCIDENTS: &[Incident] = &[
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| _ = scene.primary().call(&["ACL", "SETUSER", "shop", "on", ">secret"]),
         kind: "missing-users",
-        words: &[
-            "could not log in after a failover",
-            "shop",
-            "set them on every instance",
-        ],
+        words: &["could not log in after a failover", "shop", "set them on every instance"],
         on_page: "could not log in after a failover",
         remedy: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "on", ">secret"]),
     },

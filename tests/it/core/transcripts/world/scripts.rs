@@ -28,8 +28,7 @@ impl Scripts {
                 self.started.push(id);
             }
             ["fails"] => {
-                self.queue
-                    .ended(self.started.remove(0), ScriptExitStatus::Code(1), now, 30_000);
+                self.queue.ended(self.started.remove(0), ScriptExitStatus::Code(1), now, 30_000);
             }
             other => panic!("unknown change: script {other:?}"),
         }

@@ -123,12 +123,7 @@ impl Site {
     }
 
     fn switch_and_follow(&mut self, group: &str, to: &str) {
-        let from = self
-            .double()
-            .addresses()
-            .get(group)
-            .cloned()
-            .expect("a group of the proxy");
+        let from = self.double().addresses().get(group).cloned().expect("a group of the proxy");
         if from == to {
             return;
         }
@@ -140,12 +135,7 @@ impl Site {
     /// The name of a group of this proxy that begins with another one's: NetEase's takes it for that one.
     fn is_mistaken(&self, group: &str) -> bool {
         let netease = matches!(self.proxy.kind, Kind::Netease { .. });
-        netease
-            && self
-                .proxy
-                .groups
-                .iter()
-                .any(|(other, _)| other != group && group.starts_with(other.as_str()))
+        netease && self.proxy.groups.iter().any(|(other, _)| other != group && group.starts_with(other.as_str()))
     }
 
     fn step(&mut self, line: &Line) {
@@ -159,12 +149,7 @@ impl Site {
             }
             Line::Sends(bytes) => {
                 let sent = self.sent.pop_front();
-                assert_eq!(
-                    sent.as_ref(),
-                    Some(bytes),
-                    "{}: it sends what the capture shows",
-                    self.place
-                );
+                assert_eq!(sent.as_ref(), Some(bytes), "{}: it sends what the capture shows", self.place);
             }
             Line::Moved { group, from, to } if !from.is_empty() => {
                 let usable = to.parse().is_ok_and(|address: SocketAddrV4| address.port() > 0);
@@ -195,11 +180,7 @@ impl Site {
                 continue;
             }
             let actions = self.switch(group, &to);
-            assert!(
-                matches!(actions.as_slice(), [Action::Close(_)]),
-                "{}: {actions:?}",
-                self.place
-            );
+            assert!(matches!(actions.as_slice(), [Action::Close(_)]), "{}: {actions:?}", self.place);
             self.connect();
             assert_eq!(self.double().addresses().get(group), Some(&to), "{}", self.place);
         }
@@ -252,17 +233,9 @@ fn a_switch_between_lookup_and_subscription_is_told_with_the_confirmation() {
     let back = site.ask(&lookups);
     let actions = site.double().received(&back);
     assert_eq!(actions.last(), Some(&Action::AskRoles));
-    assert_eq!(
-        site.switch("sigma-server1", "127.0.0.1:21102"),
-        [],
-        "before it subscribes it is told nothing"
-    );
+    assert_eq!(site.switch("sigma-server1", "127.0.0.1:21102"), [], "before it subscribes it is told nothing");
     let seen = site.converse(vec![Action::AskRoles]);
-    let (group, from, to) = (
-        "sigma-server1".into(),
-        "127.0.0.1:21101".into(),
-        "127.0.0.1:21102".into(),
-    );
+    let (group, from, to) = ("sigma-server1".into(), "127.0.0.1:21101".into(), "127.0.0.1:21102".into());
     assert_eq!(seen, [Action::Moved { group, from, to }]);
     assert!(site.double().ready());
 }

@@ -73,10 +73,7 @@ pub(super) enum Line {
 impl Line {
     /// Whether something happens to the proxy, instead of being expected of it.
     pub(super) fn is_stimulus(&self) -> bool {
-        let world = matches!(
-            self,
-            Self::Proxy(_) | Self::Connect | Self::Received { .. } | Self::Roles(_)
-        );
+        let world = matches!(self, Self::Proxy(_) | Self::Connect | Self::Received { .. } | Self::Roles(_));
         world || matches!(self, Self::Timer | Self::Unanswered | Self::Lost | Self::ClosedAtOnce)
     }
 }
@@ -133,16 +130,10 @@ pub(super) fn parse(name: String, text: &str) -> Script {
         cases.push((name.clone(), parser.before));
     }
     let case = |(title, steps): (String, Vec<Step>)| {
-        assert!(
-            steps.iter().any(|step| !step.line.is_stimulus()),
-            "{name}: {title} expects nothing"
-        );
+        assert!(steps.iter().any(|step| !step.line.is_stimulus()), "{name}: {title} expects nothing");
         Case { steps }
     };
-    Script {
-        cases: cases.into_iter().map(case).collect(),
-        name,
-    }
+    Script { cases: cases.into_iter().map(case).collect(), name }
 }
 
 impl Parser {
@@ -164,19 +155,13 @@ impl Parser {
             let steps: Vec<Step> = match line.strip_prefix("do ") {
                 Some(what) => {
                     let (name, times) = what.split_once(' ').unwrap_or((what, "1"));
-                    let block = self
-                        .blocks
-                        .get(name)
-                        .unwrap_or_else(|| panic!("{place}: no block {name}"));
+                    let block = self.blocks.get(name).unwrap_or_else(|| panic!("{place}: no block {name}"));
                     let times: usize = times.parse().expect("how many times");
                     block.iter().cycle().take(block.len() * times).cloned().collect()
                 }
                 None => {
                     let place = self.title(place);
-                    let step = |line| Step {
-                        place: place.clone(),
-                        line,
-                    };
+                    let step = |line| Step { place: place.clone(), line };
                     read(&place, &line).into_iter().map(step).collect()
                 }
             };
@@ -201,23 +186,15 @@ impl Parser {
     fn expand(&self, place: &str, line: &str) -> String {
         let mut text = line.to_owned();
         while let Some(end) = text.find('}') {
-            let begin = text[..end]
-                .rfind('{')
-                .unwrap_or_else(|| panic!("{place}: no opening brace"));
+            let begin = text[..end].rfind('{').unwrap_or_else(|| panic!("{place}: no opening brace"));
             let inner = &text[begin + 1..end];
             let replacement = match inner.split_once('*') {
                 Some((range, template)) if range.contains("..") => {
                     let (from, to) = range.split_once("..").expect("two numbers");
                     let (from, to): (u64, u64) = (from.parse().expect("a number"), to.parse().expect("a number"));
-                    (from..to)
-                        .map(|number| template.replace('#', &number.to_string()))
-                        .collect()
+                    (from..to).map(|number| template.replace('#', &number.to_string())).collect()
                 }
-                _ => self
-                    .names
-                    .get(inner)
-                    .unwrap_or_else(|| panic!("{place}: no name {inner}"))
-                    .clone(),
+                _ => self.names.get(inner).unwrap_or_else(|| panic!("{place}: no name {inner}")).clone(),
             };
             text.replace_range(begin..=end, &replacement);
         }
@@ -229,22 +206,13 @@ fn read(place: &str, line: &str) -> Vec<Line> {
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let words: Vec<&str> = rest.split_whitespace().collect();
     if word == "moved" {
-        assert!(
-            !words.is_empty() && words.len().is_multiple_of(3),
-            "{place}: who moves, from where, and to where?"
-        );
+        assert!(!words.is_empty() && words.len().is_multiple_of(3), "{place}: who moves, from where, and to where?");
         return words.chunks(3).map(moved).collect();
     }
     vec![match (word, words.as_slice()) {
         ("proxy", [kind, options @ ..]) => Line::Proxy(proxy(place, kind, options)),
-        ("<", _) => Line::Received {
-            bytes: unescape(rest),
-            whole: false,
-        },
-        ("<1", _) => Line::Received {
-            bytes: unescape(rest),
-            whole: true,
-        },
+        ("<", _) => Line::Received { bytes: unescape(rest), whole: false },
+        ("<1", _) => Line::Received { bytes: unescape(rest), whole: true },
         ("<$", _) => {
             let text = unescape(rest);
             let bytes = [format!("${}\r\n", text.len()).as_bytes(), &text, b"\r\n"].concat();
@@ -254,10 +222,7 @@ fn read(place: &str, line: &str) -> Vec<Line> {
         ("roles", []) => Line::Roles(BTreeSet::new()),
         ("roles", ["not", groups @ ..]) => Line::Roles(groups.iter().map(|group| (*group).to_owned()).collect()),
         ("closed", ["garbage"]) => Line::Closed { garbage: true },
-        ("at", [group, address]) => Line::At {
-            group: (*group).to_owned(),
-            address: (*address).to_owned(),
-        },
+        ("at", [group, address]) => Line::At { group: (*group).to_owned(), address: (*address).to_owned() },
         ("sentinel", [index]) => Line::Sentinel(index.parse().expect("a number")),
         ("retry", [ms]) => Line::Retry(ms.parse().expect("a number")),
         (word, []) => plain(word).unwrap_or_else(|| panic!("{place}: {line} says nothing")),
@@ -267,11 +232,7 @@ fn read(place: &str, line: &str) -> Vec<Line> {
 
 fn moved(words: &[&str]) -> Line {
     let text = |word: &str| String::from_utf8(unescape(word)).expect("text");
-    Line::Moved {
-        group: words[0].to_owned(),
-        from: text(words[1].trim_start_matches('-')),
-        to: text(words[2]),
-    }
+    Line::Moved { group: words[0].to_owned(), from: text(words[1].trim_start_matches('-')), to: text(words[2]) }
 }
 
 fn plain(word: &str) -> Option<Line> {
@@ -297,9 +258,7 @@ fn proxy(place: &str, kind: &str, words: &[&str]) -> Proxy {
         value.map_or(usual, |value| value.parse().expect("a number"))
     };
     let groups = words.iter().filter_map(|word| word.split_once('@'));
-    let groups = groups
-        .map(|(group, address)| (group.to_owned(), address.to_owned()))
-        .collect();
+    let groups = groups.map(|(group, address)| (group.to_owned(), address.to_owned())).collect();
     let (kind, wait_ms) = match kind {
         "bdrp" => {
             let buffer_bytes = usize::try_from(option("buffer", 16_384)).expect("a size");

@@ -116,11 +116,7 @@ fn suffer(accident: Accident) {
     regions.join();
     regions.accept_loss_soon(accident.side);
     regions.wait_running();
-    let mut scene = Scene {
-        regions,
-        accident,
-        writes: Vec::new(),
-    };
+    let mut scene = Scene { regions, accident, writes: Vec::new() };
     scene.recover();
     for instance in &scene.regions.instances[accident.side] {
         assert!(instance.call(&["SAVE"]).is_ok());
@@ -129,14 +125,8 @@ fn suffer(accident: Accident) {
     scene.recover();
     let crossed = scene.writes.len();
     // Otherwise the snapshots are newer than the keeper's disk, which is a known limit.
-    let (last, ..) = scene
-        .writes
-        .iter()
-        .rfind(|(_, side, _)| *side == accident.side)
-        .unwrap();
-    wait_until("the keeper has saved them", SOON, || {
-        scene.regions.has_stored(accident.side, last)
-    });
+    let (last, ..) = scene.writes.iter().rfind(|(_, side, _)| *side == accident.side).unwrap();
+    wait_until("the keeper has saved them", SOON, || scene.regions.has_stored(accident.side, last));
 
     // The replica goes last, so that a primary that stops does not wait for it.
     for part in [Keeper, Primary, Replica] {
@@ -176,13 +166,7 @@ fn check(scene: &Scene, crossed: usize) {
 }
 
 fn killed(side: usize, persistence: &'static str, parts: &'static [Part], is_late: bool) -> Accident {
-    Accident {
-        side,
-        persistence,
-        parts,
-        is_killed: true,
-        is_late,
-    }
+    Accident { side, persistence, parts, is_killed: true, is_late }
 }
 
 #[test]
@@ -201,19 +185,11 @@ fn a_region_with_append_only_files_returns_from_a_power_cut() {
 }
 
 fn suffer_all(side: usize, persistence: &'static str) {
-    let victims: [&[Part]; 5] = [
-        &[Primary],
-        &[Replica],
-        &[Keeper],
-        &[Keeper, Primary, Replica],
-        &[Replica, Keeper, Primary],
-    ];
+    let victims: [&[Part]; 5] =
+        [&[Primary], &[Replica], &[Keeper], &[Keeper, Primary, Replica], &[Replica, Keeper, Primary]];
     for parts in victims {
         for (is_killed, is_late) in [(true, false), (true, true), (false, false), (false, true)] {
-            suffer(Accident {
-                is_killed,
-                ..killed(side, persistence, parts, is_late)
-            });
+            suffer(Accident { is_killed, ..killed(side, persistence, parts, is_late) });
         }
     }
 }

@@ -67,25 +67,14 @@ fn transactions_members_and_capped_streams_are_right_after_a_partition() {
     ] {
         atomically(&regions, BJ, younger);
     }
-    one_by_one(
-        [NJ, BJ],
-        "INCR count:@, HSET cart:@ new 1, DEL list:@, RPUSH list:@ x y",
-    );
+    one_by_one([NJ, BJ], "INCR count:@, HSET cart:@ new 1, DEL list:@, RPUSH list:@ x y");
     regions.mend();
     regions.wait_equal();
 
     assert_eq!(read(&regions, "LRANGE top 0 -1"), "x y");
     for name in [1, 2] {
-        let reads = [
-            format!("MGET count:{name}"),
-            format!("HKEYS cart:{name}"),
-            format!("LRANGE list:{name} 0 -1"),
-        ];
-        assert_eq!(
-            reads.map(|command| read(&regions, &command)),
-            ["1", "new", "x y"],
-            "{name}"
-        );
+        let reads = [format!("MGET count:{name}"), format!("HKEYS cart:{name}"), format!("LRANGE list:{name} 0 -1")];
+        assert_eq!(reads.map(|command| read(&regions, &command)), ["1", "new", "x y"], "{name}");
     }
     assert_eq!(["tries", "hits", "sum"].map(|key| regions.get(NJ, key)), ["", "2", "1"]);
     assert_eq!(read(&regions, "ZRANGE online 0 -1 WITHSCORES"), "nj 1000 both 2000");
@@ -130,10 +119,7 @@ pub(super) fn limit_and_track_users(lab: &Lab, server: &Path) {
     regions.wait_equal();
     assert_eq!(read(&regions, "KEYS limit:*"), "", "no window stays open");
     let conflicts = regions.row()["conflicts"].to_string();
-    assert!(
-        !conflicts.contains("ZADD") && !conflicts.contains("ZREM"),
-        "{conflicts}"
-    );
+    assert!(!conflicts.contains("ZADD") && !conflicts.contains("ZREM"), "{conflicts}");
 
     regions.call(NJ, &["HSET", "for ever", "field", "1"]);
     regions.call(NJ, &["PEXPIREAT", "for ever", &i64::MAX.to_string()]);
@@ -143,19 +129,10 @@ pub(super) fn limit_and_track_users(lab: &Lab, server: &Path) {
     });
     regions.call(NJ, &["DEL", "for ever"]);
 
-    let has_field_ttls = !regions
-        .primary(BJ)
-        .call(&["HTTL", "room", "FIELDS", "1", "user"])
-        .is_error();
-    let rooms = [(BJ, "room:bj"), (NJ, "room:nj")]
-        .into_iter()
-        .filter(|_| has_field_ttls);
+    let has_field_ttls = !regions.primary(BJ).call(&["HTTL", "room", "FIELDS", "1", "user"]).is_error();
+    let rooms = [(BJ, "room:bj"), (NJ, "room:nj")].into_iter().filter(|_| has_field_ttls);
     for (side, room) in rooms.clone() {
-        atomically(
-            &regions,
-            side,
-            &format!("HSET {room} stays 1 leaves 1, HEXPIRE {room} 6 FIELDS 2 stays leaves"),
-        );
+        atomically(&regions, side, &format!("HSET {room} stays 1 leaves 1, HEXPIRE {room} 6 FIELDS 2 stays leaves"));
     }
     regions.wait_equal();
     regions.cut();
@@ -167,11 +144,7 @@ pub(super) fn limit_and_track_users(lab: &Lab, server: &Path) {
         wait_until("the window has ended", FAILOVER, || regions.get(side, key).is_empty());
         regions.call(1 - side, &["EVAL", HIT, "1", key, "600000"]);
     }
-    atomically(
-        &regions,
-        NJ,
-        "ZADD online 150 5000 300 5001, SREM known 1, SADD known 0",
-    );
+    atomically(&regions, NJ, "ZADD online 150 5000 300 5001, SREM known 1, SADD known 0");
     atomically(
         &regions,
         BJ,

@@ -16,10 +16,7 @@ fn wait_status(regions: &Regions, part: &str) {
     let mut text = String::new();
     let began = cfgserver_test_support::now();
     while !text.contains(part) {
-        assert!(
-            cfgserver_test_support::now() - began < FAILOVER,
-            "no {part:?} in {text}"
-        );
+        assert!(cfgserver_test_support::now() - began < FAILOVER, "no {part:?} in {text}");
         std::thread::sleep(std::time::Duration::from_millis(200));
         text = regions.run(&["status"]).1;
     }
@@ -29,10 +26,7 @@ fn wait_status(regions: &Regions, part: &str) {
 fn writes_wait_while_an_instance_refuses_them() {
     let Some(lab) = Lab::open() else { return };
     let regions = joined(&lab);
-    let refusals = [
-        (NJ, "maxmemory", "1", "OOM"),
-        (BJ, "min-replicas-to-write", "5", "NOREPLICAS"),
-    ];
+    let refusals = [(NJ, "maxmemory", "1", "OOM"), (BJ, "min-replicas-to-write", "5", "NOREPLICAS")];
     for (side, setting, value, error) in refusals {
         regions.call(1 - side, &["INCR", setting]);
         regions.wait_equal();
@@ -66,10 +60,7 @@ fn long_commands_big_values_and_long_transactions_cross() {
         for command in ["SADD", "RPUSH", "HSET", "ZADD", "PFADD"] {
             regions.call(side, &[&[command, &format!("{command} {name}")][..], &numbers].concat());
         }
-        regions.call(
-            side,
-            &[&["ZADD", &format!("best {name}"), "GT", "CH"][..], &numbers].concat(),
-        );
+        regions.call(side, &[&["ZADD", &format!("best {name}"), "GT", "CH"][..], &numbers].concat());
         regions.call(side, &["SET", name, &"x".repeat(mib << 20)]);
         let script = "for number = 1, ARGV[1] do redis.call('INCR', 'sum') end";
         regions.call(side, &["EVAL", script, "0", &increments.to_string()]);
@@ -112,13 +103,9 @@ fn orders_that_are_given_while_no_keeper_has_the_pair_are_carried_out_once() {
     }
     assert!(regions.row()["compare-order"].is_u64());
     regions.keepers[NJ].restart();
-    wait_until("the comparison has served", FAILOVER, || {
-        regions.row()["compare-order"].is_null()
-    });
+    wait_until("the comparison has served", FAILOVER, || regions.row()["compare-order"].is_null());
     assert_eq!(regions.row()["defects"], 1);
-    wait_until("the big key is copied", FAILOVER, || {
-        regions.call(NJ, &["LINDEX", "feed", "0"]).text() == "nj"
-    });
+    wait_until("the big key is copied", FAILOVER, || regions.call(NJ, &["LINDEX", "feed", "0"]).text() == "nj");
 }
 
 #[test]
@@ -171,11 +158,7 @@ fn writes_cross_while_one_region_is_upgraded() {
     assert_eq!(regions.wait_equal(), 2);
     assert_eq!(regions.call(BJ, &["HGET", "prices", "tea"]).text(), "1.5");
     regions.call(NJ, &["HEXPIRE", "prices", "100", "FIELDS", "1", "tea"]);
-    let time = |side| {
-        regions
-            .primary(side)
-            .call(&["HPEXPIRETIME", "prices", "FIELDS", "1", "tea"])
-    };
+    let time = |side| regions.primary(side).call(&["HPEXPIRETIME", "prices", "FIELDS", "1", "tea"]);
     // Fields have times from Redis 7.4 on.
     if time(BJ).is_error() {
         wait_status(&regions, "does not know: HPEXPIREAT");
@@ -196,9 +179,7 @@ fn what_is_not_passed_on_is_named_and_stops_nothing() {
     let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
     regions.call(BJ, &["FUNCTION", "LOAD", library]);
     regions.call(BJ, &["SET", "cfgserver:own", "1"]);
-    wait_until("it is a key like others", FAILOVER, || {
-        regions.get(NJ, "cfgserver:own") == "1"
-    });
+    wait_until("it is a key like others", FAILOVER, || regions.get(NJ, "cfgserver:own") == "1");
     wait_until("both are counted", FAILOVER, || {
         regions.row()["unfit"].as_object().is_some_and(|kinds| kinds.len() == 2)
     });
@@ -224,14 +205,10 @@ fn an_expiry_does_not_pass_for_a_deletion_after_the_events_were_switched_off() {
     regions.cut();
     regions.call(BJ, &["PERSIST", "session"]);
     regions.call(NJ, &["CONFIG", "SET", "notify-keyspace-events", ""]);
-    wait_until("it has expired in nj", FAILOVER, || {
-        regions.get(NJ, "session").is_empty()
-    });
+    wait_until("it has expired in nj", FAILOVER, || regions.get(NJ, "session").is_empty());
     regions.mend();
     regions.wait_equal();
-    holds_for("the session lives", std::time::Duration::from_secs(1), || {
-        regions.get(BJ, "session") == "open"
-    });
+    holds_for("the session lives", std::time::Duration::from_secs(1), || regions.get(BJ, "session") == "open");
 }
 
 #[test]

@@ -56,10 +56,7 @@ fn caches_with(lab: &Lab, policy: &str) -> Regions {
     regions.wait_equal();
     let limit = (number(&regions, "used_memory") + 2_000_000).to_string();
     // The backlog counts as used memory: a larger one would grow until it has displaced every key.
-    regions.call(
-        NJ,
-        &["CONFIG", "SET", "repl-backlog-size", "256kb", "maxmemory", &limit],
-    );
+    regions.call(NJ, &["CONFIG", "SET", "repl-backlog-size", "256kb", "maxmemory", &limit]);
     for side in [BJ, NJ] {
         regions.call(side, &["CONFIG", "SET", "maxmemory-policy", policy]);
     }
@@ -99,9 +96,7 @@ fn expected_failure_a_relay_that_restarts_sends_the_last_evicted_keys_back() {
         regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
         let evict = |regions: &Regions, prefix: &str| {
             let evicted = number(regions, "evicted_keys");
-            churn(regions, NJ, &format!("{prefix}{evicted}:"), || {
-                number(regions, "evicted_keys") > evicted + 100
-            });
+            churn(regions, NJ, &format!("{prefix}{evicted}:"), || number(regions, "evicted_keys") > evicted + 100);
         };
         evict(&regions, "cold:");
         regions.instances[BJ][0].freeze();
@@ -140,33 +135,19 @@ pub(super) fn evict(lab: &Lab, server: &Path) {
         number(&regions, "evicted_keys") > 1_500
     });
     regions.wait_running();
-    wait_until("bj has all entries", FAILOVER, || {
-        regions.call(BJ, &["KEYS", "cold:*"]).items().len() == written
-    });
+    wait_until("bj has all entries", FAILOVER, || regions.call(BJ, &["KEYS", "cold:*"]).items().len() == written);
     assert_eq!(regions.call(BJ, &["HLEN", "page"]), Value::Integer(2));
     assert_eq!(regions.get(BJ, "old"), "nobody reads it");
 
     regions.cut();
     regions.call(BJ, &["INCR", "during the partition"]);
-    let restores = |regions: &Regions| {
-        regions
-            .primary(NJ)
-            .call(&["INFO", "commandstats"])
-            .text()
-            .contains("cmdstat_setnx")
-    };
+    let restores =
+        |regions: &Regions| regions.primary(NJ).call(&["INFO", "commandstats"]).text().contains("cmdstat_setnx");
     churn(&regions, NJ, "cut:", || restores(&regions));
     regions.mend();
     assert_eq!(regions.get(NJ, "during the partition"), "1");
-    let logs = regions
-        .keepers
-        .each_ref()
-        .map(|keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap());
-    assert_eq!(
-        logs.concat().matches("starting initial sync").count(),
-        1,
-        "only the first sync"
-    );
+    let logs = regions.keepers.each_ref().map(|keeper| std::fs::read_to_string(keeper.folder.join("log")).unwrap());
+    assert_eq!(logs.concat().matches("starting initial sync").count(), 1, "only the first sync");
     wait_until("nj stops evicting what bj sends back", FAILOVER, || {
         let (code, text) = regions.run(&["joined", "carts", "--compare"]);
         code == 0 && text.contains("keys skipped, the rest equal")

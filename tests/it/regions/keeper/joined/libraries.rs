@@ -45,9 +45,7 @@ impl Drop for Application {
 #[track_caller]
 fn expect_in_both(applications: &mut [Application; 2], expression: &str, expected: &Value) {
     wait_until(&format!("{expression} is {expected}"), FAILOVER, || {
-        applications
-            .iter_mut()
-            .all(|application| application.run(expression) == *expected)
+        applications.iter_mut().all(|application| application.run(expression) == *expected)
     });
 }
 
@@ -91,16 +89,10 @@ pub(super) fn limits_and_django(lab: &Lab, server: &Path) {
         regions.wait_running();
         expect_in_both(&mut apps, &all, &expected);
     }
-    assert_eq!(
-        apps[NJ].run("[attempt('mallory') for _ in range(2)]"),
-        json!([true, false])
-    );
+    assert_eq!(apps[NJ].run("[attempt('mallory') for _ in range(2)]"), json!([true, false]));
     for app in &mut apps {
         let counts = app.run("stop()");
-        assert!(
-            counts.as_object().unwrap().len() == 1 && counts["allowed"].as_u64() > Some(500),
-            "{counts}"
-        );
+        assert!(counts.as_object().unwrap().len() == 1 && counts["allowed"].as_u64() > Some(500), "{counts}");
     }
     wait_until("only the window of ten minutes is left", FAILOVER, || {
         [BJ, NJ].map(|side| regions.call(side, &["KEYS", "*LIMIT*"]).items().len()) == [1, 1]

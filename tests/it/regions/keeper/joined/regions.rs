@@ -33,14 +33,7 @@ impl Regions {
         let instances = HOSTS.map(|host| {
             let own = [format!("bind 127.0.0.1 {host}"), format!("replica-announce-ip {host}")];
             let start = |more: &str| {
-                let lines = [
-                    &own[0],
-                    &own[1],
-                    "appendonly no",
-                    "repl-backlog-size 64mb",
-                    option,
-                    more,
-                ];
+                let lines = [&own[0], &own[1], "appendonly no", "repl-backlog-size 64mb", option, more];
                 Redis::start_program(lab, server, &lines)
             };
             let mut all = vec![start("")];
@@ -51,12 +44,7 @@ impl Regions {
         let node = Node::alone(lab);
         let keepers = HOSTS.map(|host| Keeper::start(lab, &node, host));
         let folder = lab.folder().to_owned();
-        let regions = Self {
-            keepers,
-            node,
-            instances,
-            folder,
-        };
+        let regions = Self { keepers, node, instances, folder };
         regions.node.apply_fleet(&regions.file(false));
         wait_until("both keepers are heard", FAILOVER, || {
             let list = regions.node.call(&["CFG", "KEEPER", "LIST"]);
@@ -81,13 +69,7 @@ impl Regions {
 
     /// Shortens the wait for a primary that has more data than its replica.
     pub(super) fn accept_loss_soon(&self, side: usize) {
-        let words = [
-            "SENTINEL",
-            "SET",
-            &Self::group(side),
-            "accept-loss-after-milliseconds",
-            "1000",
-        ];
+        let words = ["SENTINEL", "SET", &Self::group(side), "accept-loss-after-milliseconds", "1000"];
         assert!(self.node.call(&words).is_ok());
     }
 
@@ -97,15 +79,9 @@ impl Regions {
              [defaults]\ndown-after-milliseconds = 4000\n"
         );
         for side in [BJ, NJ] {
-            let instances = Vec::from_iter(
-                self.instances[side]
-                    .iter()
-                    .map(|one| format!("{}:{}", HOSTS[side], one.port)),
-            );
-            text += &format!(
-                "[pools.{}]\nservers = [{{ name = \"s1\", instances = {instances:?} }}]\n",
-                POOLS[side]
-            );
+            let instances =
+                Vec::from_iter(self.instances[side].iter().map(|one| format!("{}:{}", HOSTS[side], one.port)));
+            text += &format!("[pools.{}]\nservers = [{{ name = \"s1\", instances = {instances:?} }}]\n", POOLS[side]);
         }
         if is_joined {
             text += &format!("[joined.carts]\npools = {POOLS:?}\n");

@@ -44,13 +44,8 @@ fn neither_region_is_overwritten_unasked_when_the_writes_of_both_cannot_be_forwa
         regions.call(side, &["SET", "setting", value]);
     }
     regions.node.thaw();
-    wait_until("an operator is asked", FAILOVER, || {
-        regions.run(&["status"]).1.contains("--fill")
-    });
-    assert_eq!(
-        [BJ, NJ].map(|side| regions.get(side, "setting")),
-        ["lost region", "survivor"]
-    );
+    wait_until("an operator is asked", FAILOVER, || regions.run(&["status"]).1.contains("--fill"));
+    assert_eq!([BJ, NJ].map(|side| regions.get(side, "setting")), ["lost region", "survivor"]);
     regions.expect(&["joined", "carts", "--fill", "carts-bj", "--yes"], 0, "");
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "setting"), "survivor");
@@ -79,10 +74,7 @@ fn cut_power(regions: &mut Regions, side: usize, writes: impl Fn(&Regions)) {
 
 fn write_last(regions: &Regions, side: usize, last: &str) {
     wait_until("the keeper is connected", FAILOVER, || {
-        regions
-            .call(side, &["INFO", "replication"])
-            .text()
-            .contains("state=online")
+        regions.call(side, &["INFO", "replication"]).text().contains("state=online")
     });
     regions.call(side, &["SET", "last", last]);
     wait_until("the keeper has saved them", SOON, || regions.has_stored(side, last));
@@ -104,10 +96,7 @@ fn writes_between_two_power_cuts_are_reported_as_an_unknown_loss() {
     }
     regions.mend();
     wait_until("the loss is listed", FAILOVER, || {
-        regions
-            .run(&["lost"])
-            .1
-            .contains("carts-nj-s1: writes may have been lost")
+        regions.run(&["lost"]).1.contains("carts-nj-s1: writes may have been lost")
     });
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "last"), "before the first cut");
@@ -147,9 +136,7 @@ fn writes_that_only_a_keeper_has_reach_both_regions_if_a_restarted_replica_is_pr
     regions.wait_running();
     regions.wait_equal();
     let primary = regions.primary(BJ).port;
-    wait_until("the replica is in sync", FAILOVER, || {
-        regions.instances[BJ][1].follows(primary)
-    });
+    wait_until("the replica is in sync", FAILOVER, || regions.instances[BJ][1].follows(primary));
     assert!(regions.instances[BJ][1].call(&["SAVE"]).is_ok());
     regions.cut();
     write_last(&regions, BJ, "stranded");
@@ -164,9 +151,7 @@ fn writes_that_only_a_keeper_has_reach_both_regions_if_a_restarted_replica_is_pr
         regions.primary(BJ).info("repl_backlog_active") == "1"
     });
     regions.keepers[BJ].restart();
-    wait_until("the write is delivered", FAILOVER, || {
-        regions.get(NJ, "last") == "stranded"
-    });
+    wait_until("the write is delivered", FAILOVER, || regions.get(NJ, "last") == "stranded");
     regions.wait_equal();
     assert_eq!(regions.get(NJ, "unstreamed"), "yes");
 }
@@ -202,9 +187,7 @@ fn an_old_write_of_the_other_region_does_not_replace_one_from_after_a_restart() 
     write_last(&regions, NJ, "older");
     restart_with_all_data(&mut regions, BJ);
     // Writes that are less than 1.5 s apart count in the order of their arrival.
-    holds_for("time passes", Duration::from_secs(3), || {
-        regions.get(NJ, "last") == "older"
-    });
+    holds_for("time passes", Duration::from_secs(3), || regions.get(NJ, "last") == "older");
     wait_until("the keeper follows the new stream", FAILOVER, || {
         regions.primary(BJ).info("slave0").contains("state=online")
     });
@@ -269,10 +252,7 @@ fn a_primary_that_restarts_from_an_outdated_append_only_file_gets_its_writes_bac
     regions.join();
     regions.wait_running();
     regions.wait_equal();
-    let file = regions
-        .primary(BJ)
-        .folder()
-        .join("appendonlydir/appendonly.aof.1.incr.aof");
+    let file = regions.primary(BJ).folder().join("appendonlydir/appendonly.aof.1.incr.aof");
     let outdated = std::fs::read(&file).unwrap();
     regions.call(NJ, &["INCR", "sum"]);
     regions.wait_equal();
@@ -300,16 +280,12 @@ fn a_stranded_write_that_loses_to_a_newer_one_is_only_counted() {
         write_last(&regions, side, "stranded");
         regions.instances[side][0].kill();
         regions.instances[side][0].restart();
-        wait_until("it has loaded", SOON, || {
-            regions.call(side, &["SET", "last", "newer"]).is_ok()
-        });
+        wait_until("it has loaded", SOON, || regions.call(side, &["SET", "last", "newer"]).is_ok());
         holds_for("the newer write is no conflict in time", Duration::from_secs(3), || {
             regions.call(side, &["SET", "last", "newer"]).is_ok()
         });
         regions.mend();
-        wait_until("it is counted", FAILOVER, || {
-            regions.row()["replaced"].as_u64() >= Some(1)
-        });
+        wait_until("it is counted", FAILOVER, || regions.row()["replaced"].as_u64() >= Some(1));
         assert!(regions.row()["lost"].is_null(), "{group}: {}", regions.row());
         regions.wait_equal();
         assert_eq!(regions.get(1 - side, "last"), "newer");
@@ -328,16 +304,11 @@ fn a_write_that_is_sent_back_after_its_key_was_written_again_is_only_counted() {
     regions.cut();
     regions.instances[BJ][0].kill();
     regions.instances[BJ][0].restart();
-    wait_until("it has loaded", SOON, || {
-        regions.call(BJ, &["SET", "cart", "a film"]).is_ok()
-    });
+    wait_until("it has loaded", SOON, || regions.call(BJ, &["SET", "cart", "a film"]).is_ok());
     regions.mend();
     wait_until("it is counted", FAILOVER, || regions.row()["replaced"] == 1);
     regions.wait_equal();
-    assert_eq!(
-        ["cart", "untouched"].map(|key| regions.get(BJ, key)),
-        ["a film", "a pen"]
-    );
+    assert_eq!(["cart", "untouched"].map(|key| regions.get(BJ, key)), ["a film", "a pen"]);
     regions.expect(&["lost"], 0, "No lost writes");
 }
 
@@ -349,15 +320,11 @@ fn a_restart_whose_writes_all_come_back_is_not_listed() {
     regions.wait_equal();
     regions.call(BJ, &["SET", "cart", "a book"]);
     regions.wait_equal();
-    holds_for("the node sees the key", Duration::from_secs(3), || {
-        regions.get(BJ, "cart") == "a book"
-    });
+    holds_for("the node sees the key", Duration::from_secs(3), || regions.get(BJ, "cart") == "a book");
     regions.instances[BJ][0].kill();
     regions.instances[BJ][0].restart_empty();
     wait_until("it is back", FAILOVER, || regions.get(BJ, "cart") == "a book");
-    holds_for("nothing is listed", Duration::from_secs(2), || {
-        regions.run(&["lost"]).1.contains("No lost writes")
-    });
+    holds_for("nothing is listed", Duration::from_secs(2), || regions.run(&["lost"]).1.contains("No lost writes"));
 }
 
 #[test]
@@ -371,9 +338,7 @@ fn writes_that_are_too_large_to_deliver_after_a_power_cut_are_counted_and_saved(
     cut_power(&mut regions, NJ, |regions| {
         (0..40).for_each(|number| _ = regions.call(NJ, &["SET", &format!("film:{number}"), &value]));
     });
-    wait_until("they are listed", FAILOVER, || {
-        regions.run(&["lost"]).1.contains("41 writes")
-    });
+    wait_until("they are listed", FAILOVER, || regions.run(&["lost"]).1.contains("41 writes"));
     let file = regions.row()["lost"][0]["file"].as_str().unwrap().to_owned();
     assert!(std::fs::read_to_string(file).unwrap().contains("film:39"));
     assert_eq!(regions.wait_equal(), 0);
@@ -414,8 +379,5 @@ fn a_primary_that_restarts_empty_keeps_what_it_acknowledges_before_it_is_filled(
     regions.call(NJ, &["INCR", "visits"]);
     regions.mend();
     assert_eq!(regions.wait_equal(), 4);
-    assert_eq!(
-        ["setting", "visits", "untouched"].map(|key| regions.get(BJ, key)),
-        ["new", "1000", "old"]
-    );
+    assert_eq!(["setting", "visits", "untouched"].map(|key| regions.get(BJ, key)), ["new", "1000", "old"]);
 }

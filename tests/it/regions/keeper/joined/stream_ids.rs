@@ -67,9 +67,7 @@ pub(super) fn follow_the_rules(lab: &Lab, server: &Path) {
     assert!(model.former.is_some(), "a server with a backlog keeps its ids");
     let saved_at = offset(&second);
     for server in [&second, &third] {
-        wait_until("the full sync's child has ended", SOON, || {
-            server.info("rdb_bgsave_in_progress") == "0"
-        });
+        wait_until("the full sync's child has ended", SOON, || server.info("rdb_bgsave_in_progress") == "0");
         let saved = server.call(&["SAVE"]);
         assert!(saved.is_ok(), "{saved}");
     }
@@ -85,8 +83,5 @@ pub(super) fn follow_the_rules(lab: &Lab, server: &Path) {
     assert_eq!((shown(&third), offset(&third)), (model.clone(), saved_at));
     promote(&third, &mut model);
     attach(&third, &mut model);
-    assert!(
-        model.former.is_none(),
-        "a server that creates its backlog discards its ids"
-    );
+    assert!(model.former.is_none(), "a server that creates its backlog discards its ids");
 }

@@ -36,9 +36,7 @@ impl Writers {
     /// Waits for a hundred more writes.
     pub(super) fn go_on(&self) {
         let before = self.shared.sum.load(Relaxed);
-        wait_until("clients write", FAILOVER, || {
-            self.shared.sum.load(Relaxed) > before + 100
-        });
+        wait_until("clients write", FAILOVER, || self.shared.sum.load(Relaxed) > before + 100);
     }
 
     /// Returns what they have added to `sum`.

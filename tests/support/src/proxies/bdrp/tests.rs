@@ -7,10 +7,7 @@ const CONFIRMED: &str = "*3\r\n$10\r\npsubscribe\r\n$14\r\n+switch-master\r\n:1\
 const MOVED: &str = "sigma-server1:127.0.0.1:21101>127.0.0.1:21102";
 
 fn proxy() -> Bdrp {
-    let servers = [
-        ("sigma-server1", "127.0.0.1:21101".to_owned()),
-        ("sigma-server2", "127.0.0.1:21201".to_owned()),
-    ];
+    let servers = [("sigma-server1", "127.0.0.1:21101".to_owned()), ("sigma-server2", "127.0.0.1:21201".to_owned())];
     let mut proxy = Bdrp::new(&servers, 2000);
     proxy.connected();
     proxy
@@ -61,71 +58,19 @@ fn info_is_read_by_the_place_of_its_lines() {
     let head = "# Sentinel\r\nsentinel_masters:1\r\na\r\nb\r\nc\r\n";
     let server = "master0:name=sigma-server1,status=ok,address=127.0.0.1:21102,";
     let rows = [
-        (
-            "line 1 is the length, 2 anything",
-            format!("x\r\n{}{server}\r\n", &head[12..]),
-            MOVED,
-        ),
-        (
-            "lines 4 to 6 may be empty",
-            format!("\r\nsentinel_masters:1\r\n\r\n\r\n\r\n{server}"),
-            MOVED,
-        ),
-        (
-            "one line too many before the masters",
-            format!("{head}d\r\n{server}\r\n"),
-            "close",
-        ),
-        (
-            "one line too few",
-            format!("x\r\nsentinel_masters:1\r\na\r\nb\r\n{server}\r\n"),
-            "close",
-        ),
-        (
-            "line 3 must be the count",
-            format!("{}{server}\r\n", &head[12..]),
-            "close",
-        ),
-        (
-            "the count's name is lower case",
-            "x\r\nSentinel_masters:0\r\na\r\nb\r\nc\r\n".into(),
-            "close",
-        ),
-        (
-            "the count is digits only",
-            "x\r\nsentinel_masters: 0\r\na\r\nb\r\nc\r\n".into(),
-            "close",
-        ),
-        (
-            "the count is not empty",
-            "x\r\nsentinel_masters:\r\na\r\nb\r\nc\r\n".into(),
-            "abort",
-        ),
-        (
-            "the count ends with CR",
-            "x\r\nsentinel_masters:0\na\r\nb\r\nc\r\n".into(),
-            "close",
-        ),
-        (
-            "with none the bulk's end is a line",
-            "x\r\nsentinel_masters:0\r\na\r\nb\r\n".into(),
-            "",
-        ),
-        (
-            "but one line is not enough",
-            "x\r\nsentinel_masters:0\r\na\r\n".into(),
-            "close",
-        ),
-        (
-            "lines after the counted ones are not read",
-            format!("{head}{server}\r\nmaster1:name=bad\r\n-\r\n"),
-            MOVED,
-        ),
-        (
-            "counted lines must be there",
-            format!("{}{server}\r\n", head.replace(":1", ":2")),
-            &format!("{MOVED} close"),
-        ),
+        ("line 1 is the length, 2 anything", format!("x\r\n{}{server}\r\n", &head[12..]), MOVED),
+        ("lines 4 to 6 may be empty", format!("\r\nsentinel_masters:1\r\n\r\n\r\n\r\n{server}"), MOVED),
+        ("one line too many before the masters", format!("{head}d\r\n{server}\r\n"), "close"),
+        ("one line too few", format!("x\r\nsentinel_masters:1\r\na\r\nb\r\n{server}\r\n"), "close"),
+        ("line 3 must be the count", format!("{}{server}\r\n", &head[12..]), "close"),
+        ("the count's name is lower case", "x\r\nSentinel_masters:0\r\na\r\nb\r\nc\r\n".into(), "close"),
+        ("the count is digits only", "x\r\nsentinel_masters: 0\r\na\r\nb\r\nc\r\n".into(), "close"),
+        ("the count is not empty", "x\r\nsentinel_masters:\r\na\r\nb\r\nc\r\n".into(), "abort"),
+        ("the count ends with CR", "x\r\nsentinel_masters:0\na\r\nb\r\nc\r\n".into(), "close"),
+        ("with none the bulk's end is a line", "x\r\nsentinel_masters:0\r\na\r\nb\r\n".into(), ""),
+        ("but one line is not enough", "x\r\nsentinel_masters:0\r\na\r\n".into(), "close"),
+        ("lines after the counted ones are not read", format!("{head}{server}\r\nmaster1:name=bad\r\n-\r\n"), MOVED),
+        ("counted lines must be there", format!("{}{server}\r\n", head.replace(":1", ":2")), &format!("{MOVED} close")),
     ];
     for (rule, text, wanted) in rows {
         assert_eq!(outcome(&proxy().received(bulk(&text).as_bytes())), wanted, "{rule}");
@@ -136,10 +81,7 @@ fn info_is_read_by_the_place_of_its_lines() {
 fn a_masters_line_is_consumed_from_left_to_right() {
     let rows = [
         ("0:=sigma-server1,status=ok,=127.0.0.1:21102,", MOVED),
-        (
-            "master0:name=sigma-server1,status=odown,address=127.0.0.1:21102,x",
-            MOVED,
-        ),
+        ("master0:name=sigma-server1,status=odown,address=127.0.0.1:21102,x", MOVED),
         ("master0:name=sigma-server1,status=ok,address=127.0.0.1:021102,", MOVED),
         ("master0:name=sigma-server1,status=ok,address=127.0.0.1:21101,", ""),
         ("master0 name=sigma-server1,status=ok,address=127.0.0.1,", "close"),
@@ -163,10 +105,7 @@ fn a_masters_line_is_consumed_from_left_to_right() {
         ("master0:name=other-x,status=ok,address=127.0.0.1:0,", ""),
         ("master0:name=sigma-server1-x,status=ok,address=127.0.0.1:21102,", ""),
         ("master0:name=SIGMA-server1,status=ok,address=127.0.0.1:21102,", ""),
-        (
-            "master0:name=sigma-server1,status=ok,address=no-such-host.invalid:21102,",
-            "",
-        ),
+        ("master0:name=sigma-server1,status=ok,address=no-such-host.invalid:21102,", ""),
     ];
     for (line, wanted) in rows {
         assert_eq!(outcome(&proxy().received(info(&[line]).as_bytes())), wanted, "{line}");
@@ -201,25 +140,13 @@ fn a_line_must_fit_in_a_buffer() {
 
 #[test]
 fn what_is_no_info_closes() {
-    for reply in [
-        "-LOADING x\r\n",
-        "-NOAUTH x\r\n",
-        "$-1\r\n",
-        "*0\r\n",
-        "*-1\r\n",
-        "+OK\r\n",
-        ":1\r\n",
-        "$0\r\n\r\n",
-    ] {
+    for reply in ["-LOADING x\r\n", "-NOAUTH x\r\n", "$-1\r\n", "*0\r\n", "*-1\r\n", "+OK\r\n", ":1\r\n", "$0\r\n\r\n"]
+    {
         let mut proxy = proxy();
         assert_eq!(outcome(&proxy.received(reply.as_bytes())), "close", "{reply:?}");
         assert_eq!((proxy.ready(), proxy.retry_ms()), (true, 2000));
     }
-    assert_eq!(
-        outcome(&proxy().received(CONFIRMED.as_bytes())),
-        "close",
-        "the confirmation before INFO"
-    );
+    assert_eq!(outcome(&proxy().received(CONFIRMED.as_bytes())), "close", "the confirmation before INFO");
 }
 
 #[test]
@@ -233,10 +160,7 @@ fn the_confirmation_is_compared_exactly() {
         (CONFIRMED.replace("psub", "PSUB"), "close"),
         (CONFIRMED.replace("$10\r\npsubscribe", "$11\r\npsubscribeX"), "close"),
         (CONFIRMED.replace("$10\r\npsubscribe", "$9\r\nsubscribe"), "close"),
-        (
-            CONFIRMED.replace("$14\r\n+switch-master", "$15\r\n+switch-masterX"),
-            "close",
-        ),
+        (CONFIRMED.replace("$14\r\n+switch-master", "$15\r\n+switch-masterX"), "close"),
         (CONFIRMED.replace("$14\r\n+switch-master", "$1\r\n*"), "close"),
         (CONFIRMED.replace("*3", ">3"), "close"),
         ("-ERR x\r\n".to_owned(), "close"),
@@ -257,15 +181,9 @@ fn a_message_is_read_by_its_lines_3_7_and_9() {
         (valid.replacen("$14\r\n+switch-master", "$1\r\n*", 1), MOVED),
         (valid.replace("pmessage", "PMESSAGE"), "close"),
         (valid.replace("$8\r\npmessage", "$7\r\nmessage"), "close"),
-        (
-            "*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$6\r\n+sdown\r\n$3\r\na-b\r\n".to_owned(),
-            "close",
-        ),
+        ("*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$6\r\n+sdown\r\n$3\r\na-b\r\n".to_owned(), "close"),
         (valid.replace("-master\r\n$45", "-masteR\r\n$45"), "close"),
-        (
-            "*3\r\n$8\r\npmessage\r\n$14\r\n+switch-master\r\n$14\r\n+switch-master\r\n".to_owned(),
-            "close",
-        ),
+        ("*3\r\n$8\r\npmessage\r\n$14\r\n+switch-master\r\n$14\r\n+switch-master\r\n".to_owned(), "close"),
         (CONFIRMED.to_owned(), "close"),
         ("+PONG\r\n".to_owned(), "close"),
         ("*0\r\n".to_owned(), "close"),
@@ -299,11 +217,7 @@ fn a_payload_is_five_words_and_a_dash() {
         ("", "close"),
     ];
     for (payload, wanted) in rows {
-        assert_eq!(
-            outcome(&subscribed().received(message(payload).as_bytes())),
-            wanted,
-            "{payload:?}"
-        );
+        assert_eq!(outcome(&subscribed().received(message(payload).as_bytes())), wanted, "{payload:?}");
     }
 }
 
@@ -313,16 +227,8 @@ fn replies_that_came_with_a_bad_one_are_still_handled() {
     let actions = subscribed().received(format!("{}{good}", message("mymaster 1 1 1.1.1.1 1")).as_bytes());
     assert_eq!(outcome(&actions), format!("{MOVED} close"));
     let mut proxy = subscribed();
-    assert_eq!(
-        outcome(&proxy.received(format!("?{good}").as_bytes())),
-        "close",
-        "its parser is lost"
-    );
-    assert_eq!(
-        outcome(&proxy.received(good.as_bytes())),
-        "",
-        "the connection is closed"
-    );
+    assert_eq!(outcome(&proxy.received(format!("?{good}").as_bytes())), "close", "its parser is lost");
+    assert_eq!(outcome(&proxy.received(good.as_bytes())), "", "the connection is closed");
 }
 
 #[test]
@@ -347,10 +253,7 @@ fn addresses_are_compared_as_texts_of_31_characters() {
     assert_eq!(outcome(&to_name), "sigma-server1:127.0.0.1:21101>localhost:21101");
     let long = "0000000000000000000177.0.0.1";
     let actions = proxy.received(message(&format!("sigma-server1 1 1 {long} 21102")).as_bytes());
-    assert!(
-        matches!(&actions[0], Action::Warn(why) if why.contains("will not load")),
-        "{actions:?}"
-    );
+    assert!(matches!(&actions[0], Action::Warn(why) if why.contains("will not load")), "{actions:?}");
     let same = proxy.received(message(&format!("sigma-server1 1 1 {long} 21999")).as_bytes());
     assert_eq!(same, [], "the ports are cut off after two digits");
 }
@@ -358,10 +261,7 @@ fn addresses_are_compared_as_texts_of_31_characters() {
 #[test]
 fn after_an_abort_nothing_is_left() {
     let mut proxy = subscribed();
-    assert_eq!(
-        outcome(&proxy.received(message("sigma-server1 1 1 ::1 1").as_bytes())),
-        "abort"
-    );
+    assert_eq!(outcome(&proxy.received(message("sigma-server1 1 1 ::1 1").as_bytes())), "abort");
     assert!(!proxy.ready());
     assert_eq!(proxy.connected(), []);
     assert_eq!(proxy.received(b"+OK\r\n"), []);

@@ -17,10 +17,7 @@ fn answer(host: &str, port: &str) -> String {
 }
 
 fn masters(roles: &[(&str, bool)]) -> BTreeMap<String, bool> {
-    roles
-        .iter()
-        .map(|(group, master)| ((*group).to_owned(), *master))
-        .collect()
+    roles.iter().map(|(group, master)| ((*group).to_owned(), *master)).collect()
 }
 
 /// Looked up; the instances are asked for their roles.
@@ -67,10 +64,7 @@ fn answers_belong_to_groups_by_their_order() {
 #[test]
 fn an_answer_has_five_line_ends() {
     let rows = [
-        (
-            "*3\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n$1\r\nx\r\n",
-            "shard-a:>10.0.0.1:6379",
-        ),
+        ("*3\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n$1\r\nx\r\n", "shard-a:>10.0.0.1:6379"),
         ("*2\r\n$8\r\n10.0.0.1\r\n:6379\r\n", "close"),
         ("*2\r\n+10.0.0.1\r\n+6379\r\n", "close"),
         ("*-1\r\n", "close"),
@@ -107,10 +101,7 @@ fn an_address_that_cannot_be_connected_to_is_noticed_after_the_last_answer() {
         let answers = answer(host, port) + &answer("10.0.0.2", "6379");
         let got = outcome(&pool.received(answers.as_bytes()));
         let wanted = wanted.strip_prefix("roles ").unwrap_or(wanted);
-        assert!(
-            got.ends_with(&format!("shard-b:>10.0.0.2:6379 {wanted}")),
-            "{host}:{port}: {got}"
-        );
+        assert!(got.ends_with(&format!("shard-b:>10.0.0.2:6379 {wanted}")), "{host}:{port}: {got}");
     }
 }
 
@@ -119,21 +110,9 @@ fn what_begins_like_the_current_address_is_taken_for_it() {
     let rows = [
         ("10.0.0.1:6379", "10.0.0.1:6379", ""),
         ("10.0.0.1:2110", "10.0.0.1:21101", ""),
-        (
-            "10.0.0.1:21101",
-            "10.0.0.1:2110",
-            "shard-a:10.0.0.1:21101>10.0.0.1:2110",
-        ),
-        (
-            "a.name.that.is.very.long:21101",
-            "a.name.that.is.very.long:21102",
-            "differs",
-        ),
-        (
-            "a.name.that.is.very.very.long:21101",
-            "a.name.that.is.very.very.long:21102",
-            "",
-        ),
+        ("10.0.0.1:21101", "10.0.0.1:2110", "shard-a:10.0.0.1:21101>10.0.0.1:2110"),
+        ("a.name.that.is.very.long:21101", "a.name.that.is.very.long:21102", "differs"),
+        ("a.name.that.is.very.very.long:21101", "a.name.that.is.very.very.long:21102", ""),
     ];
     for (current, next, wanted) in rows {
         let mut pool = pool();
@@ -153,11 +132,7 @@ fn what_begins_like_the_current_address_is_taken_for_it() {
 
 #[test]
 fn nothing_may_come_while_the_roles_are_asked() {
-    for early in [
-        CONFIRMED.to_owned(),
-        message("shard-a 10.0.0.1 6379 10.0.0.3 6379"),
-        "+OK\r\n".to_owned(),
-    ] {
+    for early in [CONFIRMED.to_owned(), message("shard-a 10.0.0.1 6379 10.0.0.3 6379"), "+OK\r\n".to_owned()] {
         let mut pool = asking();
         assert_eq!(outcome(&pool.received(early.as_bytes())), "close", "{early:?}");
         assert_eq!(outcome(&pool.roles(&masters(&ROLES))), "", "the answers come too late");
@@ -194,20 +169,12 @@ fn a_confirmation_begins_rightly_and_ends_with_1() {
     for (reply, wanted) in rows {
         let mut first = asking();
         first.roles(&masters(&ROLES));
-        assert_eq!(
-            outcome(&first.received(reply.as_bytes())),
-            wanted,
-            "the first: {reply:?}"
-        );
+        assert_eq!(outcome(&first.received(reply.as_bytes())), wanted, "the first: {reply:?}");
         assert_eq!(first.ready(), wanted.is_empty());
         let mut later = ready();
         assert_eq!(outcome(&later.timer()), "send");
         if !reply.contains("pmessage") {
-            assert_eq!(
-                outcome(&later.received(reply.as_bytes())),
-                wanted,
-                "a later one: {reply:?}"
-            );
+            assert_eq!(outcome(&later.received(reply.as_bytes())), wanted, "a later one: {reply:?}");
         }
     }
 }
@@ -219,22 +186,10 @@ fn a_message_has_the_pattern_the_channel_and_five_words() {
     let rows = [
         (valid.clone(), moved),
         (valid.replacen("$14\r\n+switch-master", "$1\r\n*", 1), "close"),
-        (
-            valid.replacen("$14\r\n+switch-master", "$15\r\n+switch-masterX", 1),
-            moved,
-        ),
-        (
-            valid.replace("$14\r\n+switch-master\r\n$3", "$15\r\n+switch-masterX\r\n$3"),
-            moved,
-        ),
-        (
-            "*4\r\n$8\r\npmessage\r\n$14\r\n+switch-master\r\n$6\r\n+sdown\r\n$1\r\na\r\n".to_owned(),
-            "close",
-        ),
-        (
-            "*3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$1\r\na\r\n".to_owned(),
-            "close",
-        ),
+        (valid.replacen("$14\r\n+switch-master", "$15\r\n+switch-masterX", 1), moved),
+        (valid.replace("$14\r\n+switch-master\r\n$3", "$15\r\n+switch-masterX\r\n$3"), moved),
+        ("*4\r\n$8\r\npmessage\r\n$14\r\n+switch-master\r\n$6\r\n+sdown\r\n$1\r\na\r\n".to_owned(), "close"),
+        ("*3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$1\r\na\r\n".to_owned(), "close"),
         ("+PONG\r\n".to_owned(), "close"),
         ("*0\r\n".to_owned(), "close"),
         ("garbage".to_owned(), "close"),
@@ -242,22 +197,10 @@ fn a_message_has_the_pattern_the_channel_and_five_words() {
         (message("shard-a 10.0.0.1 6379 10.0.0.3"), "close"),
         (message("other 1 1 1"), "close"),
         (message("shard-a  10.0.0.1 6379 10.0.0.3 6379"), "close"),
-        (
-            message("shard-a 10.0.0.1 6379 10.0.0.3 6379 x"),
-            "shard-a:10.0.0.1:6379>10.0.0.3:6379 x",
-        ),
-        (
-            message("shard-a 10.0.0.1 6379 10.0.0.3 6379 "),
-            "shard-a:10.0.0.1:6379>10.0.0.3:6379 ",
-        ),
-        (
-            message("shard-a 10.0.0.1 6379 ::1 6379"),
-            "shard-a:10.0.0.1:6379>::1:6379",
-        ),
-        (
-            message("shard-a 10.0.0.1 6379 no.invalid 6379"),
-            "shard-a:10.0.0.1:6379>no.invalid:6379",
-        ),
+        (message("shard-a 10.0.0.1 6379 10.0.0.3 6379 x"), "shard-a:10.0.0.1:6379>10.0.0.3:6379 x"),
+        (message("shard-a 10.0.0.1 6379 10.0.0.3 6379 "), "shard-a:10.0.0.1:6379>10.0.0.3:6379 "),
+        (message("shard-a 10.0.0.1 6379 ::1 6379"), "shard-a:10.0.0.1:6379>::1:6379"),
+        (message("shard-a 10.0.0.1 6379 no.invalid 6379"), "shard-a:10.0.0.1:6379>no.invalid:6379"),
         (message("shard-a 10.0.0.1 6379 10.0.0.1 6379"), ""),
         (message("shard-a 10.0.0.1 6379 10.0.0.3 0"), "abort"),
         (message("other 10.0.0.1 6379 10.0.0.3 0"), ""),
@@ -325,14 +268,8 @@ fn each_loss_leads_to_the_next_sentinel_of_the_list_after_a_heartbeat() {
 #[test]
 fn after_an_abort_nothing_is_left() {
     let mut pool = ready();
-    assert_eq!(
-        outcome(&pool.received(message("shard-a 10.0.0.1 6379 10.0.0.3 0").as_bytes())),
-        "abort"
-    );
+    assert_eq!(outcome(&pool.received(message("shard-a 10.0.0.1 6379 10.0.0.3 0").as_bytes())), "abort");
     assert!(!pool.ready());
-    assert_eq!(
-        (pool.connected(), pool.timer(), pool.disconnected()),
-        (vec![], vec![], vec![])
-    );
+    assert_eq!((pool.connected(), pool.timer(), pool.disconnected()), (vec![], vec![], vec![]));
     assert_eq!(pool.received(CONFIRMED.as_bytes()), []);
 }

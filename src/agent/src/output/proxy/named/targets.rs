@@ -121,9 +121,7 @@ impl NamedServers {
         let (namer, entries) = (HostNamer::new(present, &self.hosts.id), self.hosts.read());
         let known = present.servers().iter().filter_map(|server| {
             let (name, address) = name_of(&namer, server)?;
-            let held = entries
-                .get(&name)
-                .filter(|_| matches!(ring(&server.pool), RunningRing::Replaced));
+            let held = entries.get(&name).filter(|_| matches!(ring(&server.pool), RunningRing::Replaced));
             let ip = held.copied().unwrap_or(address.ip);
             Some((name, Address { ip, ..address }))
         });
@@ -144,10 +142,7 @@ impl NamedServers {
     fn follow(&mut self, table: &RoutingTable) {
         let mut places = self.places.clone();
         for (name, binding) in &mut self.bindings {
-            let route = table
-                .routes
-                .get(&binding.group)
-                .filter(|route| route.version > binding.version);
+            let route = table.routes.get(&binding.group).filter(|route| route.version > binding.version);
             let Some((route, place)) = route.zip(places.get_mut(name)) else {
                 continue;
             };
@@ -171,16 +166,10 @@ impl NamedServers {
     ) {
         let (mut places, mut servers, mut others) = (NameTargets::new(), ServerNames::new(), PoolInstances::new());
         let known = std::mem::take(&mut self.bindings);
-        let rings = planned
-            .pools()
-            .map(|pool| (pool, ring(pool)))
-            .collect::<BTreeMap<_, _>>();
+        let rings = planned.pools().map(|pool| (pool, ring(pool))).collect::<BTreeMap<_, _>>();
         self.other_ports.clear();
         let namer = HostNamer::new(planned, &self.hosts.id);
-        let decided = groups
-            .groups
-            .iter()
-            .filter(|(index, _)| !groups.undecided.contains(index));
+        let decided = groups.groups.iter().filter(|(index, _)| !groups.undecided.contains(index));
         for (index, group) in decided {
             let server = planned.servers().get(*index);
             let Some(server) = server.filter(|server| FollowMethod::of(planned, &server.pool) != FollowMethod::Restart)
@@ -192,22 +181,11 @@ impl NamedServers {
             };
             let version = table.routes.get(group).map_or(0, |route| route.version);
             let current = self.places.get(&name).copied();
-            let newer = known
-                .get(&name)
-                .filter(|known| known.group == *group && known.version > version);
-            let address = newer
-                .and(current)
-                .unwrap_or_else(|| ring.name_target(current, address, table));
+            let newer = known.get(&name).filter(|known| known.group == *group && known.version > version);
+            let address = newer.and(current).unwrap_or_else(|| ring.name_target(current, address, table));
             if !groups.reads.contains_key(index) {
                 let (group, version) = (group.clone(), newer.map_or(version, |newer| newer.version));
-                self.bindings.insert(
-                    name.clone(),
-                    Binding {
-                        group,
-                        version,
-                        ring: ring.clone(),
-                    },
-                );
+                self.bindings.insert(name.clone(), Binding { group, version, ring: ring.clone() });
             }
             places.insert(name.clone(), address);
             servers.insert((server.pool.clone(), server.ring_name()), name);
@@ -219,8 +197,7 @@ impl NamedServers {
             others.extend(members.map(|member| (server.pool.clone(), *member)));
         }
         let gone = self.places.iter().filter(|(name, _)| !places.contains_key(*name));
-        self.former_places
-            .extend(gone.map(|(name, address)| (name.clone(), *address)));
+        self.former_places.extend(gone.map(|(name, address)| (name.clone(), *address)));
         self.former_places.retain(|name, _| !places.contains_key(name));
         let unnamed = planned.servers().iter();
         let unnamed = unnamed.filter(|server| !servers.contains_key(&(server.pool.clone(), server.ring_name())));
@@ -264,8 +241,7 @@ impl NamedServers {
                 self.unverified.insert(name.clone(), now);
             }
         }
-        self.former
-            .close(self.formers(left, &present), &self.layout.listen, now);
+        self.former.close(self.formers(left, &present), &self.layout.listen, now);
         self.places = places;
     }
 
@@ -293,12 +269,7 @@ impl NamedServers {
                 true => StaleConnections::Existing,
                 false => StaleConnections::All,
             };
-            Some(FormerPrimary {
-                address,
-                password,
-                method,
-                connections,
-            })
+            Some(FormerPrimary { address, password, method, connections })
         };
         let closable = left.into_iter().filter(|(pool, _)| !self.may_eject.contains(pool));
         closable.filter_map(former).collect()
@@ -321,8 +292,7 @@ impl NamedServers {
         if self.hosts.has_changed() || names.iter().any(has_moved) {
             return None;
         }
-        self.unverified
-            .retain(|name, _| !names.contains_key(name) && self.places.contains_key(name));
+        self.unverified.retain(|name, _| !names.contains_key(name) && self.places.contains_key(name));
         fault
     }
 

@@ -9,10 +9,7 @@ use crate::planner::testing::OtherGroup;
 const FOREIGN: &str = "192.168.0.9:6379";
 
 fn lineage(replid: &str) -> Option<Lineage> {
-    Some(Lineage {
-        replid: replid.into(),
-        replid2: None,
-    })
+    Some(Lineage { replid: replid.into(), replid2: None })
 }
 
 fn foreign_evidence(
@@ -50,27 +47,17 @@ fn address_run_id_and_data_of_another_group_are_evidence() {
     data.lineage = lineage("their-data");
     let data = why(ADDRESSES[1], &data).unwrap();
     assert!(data.starts_with("its data belongs to group 'other'; if it belongs to g, "));
-    assert!(
-        data.ends_with(": redis-cli -h 10.0.0.2 -p 6379 REPLICAOF 10.0.0.1 6379"),
-        "{data}"
-    );
+    assert!(data.ends_with(": redis-cli -h 10.0.0.2 -p 6379 REPLICAOF 10.0.0.1 6379"), "{data}");
 }
 
 /// An instance of another group was restarted at the address of a member.
 #[test]
 fn a_restarted_master_of_another_group_is_detected_by_its_second_replication_id() {
     let mut restarted = healthy_info("new", Role::Primary);
-    restarted.lineage = Some(Lineage {
-        replid: "fresh".into(),
-        replid2: Some("their-data".into()),
-    });
+    restarted.lineage = Some(Lineage { replid: "fresh".into(), replid2: Some("their-data".into()) });
     let data = why(ADDRESSES[1], &restarted).unwrap();
     assert!(data.starts_with("its data belongs to group 'other'"), "{data}");
-    assert_eq!(
-        why(ADDRESSES[0], &restarted),
-        None,
-        "a primary that was split off on purpose"
-    );
+    assert_eq!(why(ADDRESSES[0], &restarted), None, "a primary that was split off on purpose");
 }
 
 #[test]
@@ -78,25 +65,14 @@ fn replication_with_unknown_instances_is_evidence_only_without_the_groups_lineag
     let unknown: Address = FOREIGN.parse().unwrap();
     let mut follower = healthy_info("b", Role::Replica);
     follower.primary = Some(unknown);
-    assert_eq!(
-        why(ADDRESSES[1], &follower),
-        None,
-        "the same primary under another address"
-    );
+    assert_eq!(why(ADDRESSES[1], &follower), None, "the same primary under another address");
     follower.lineage = lineage("fresh");
     assert!(why(ADDRESSES[1], &follower).unwrap().starts_with("follows "));
     let mut master = healthy_info("b", Role::Primary);
     master.lineage = lineage("fresh");
-    master.replicas.push(ReplicaLine {
-        address: unknown,
-        offset: 1,
-    });
+    master.replicas.push(ReplicaLine { address: unknown, offset: 1 });
     assert!(why(ADDRESSES[1], &master).unwrap().starts_with("has replica "));
-    assert_eq!(
-        why(ADDRESSES[0], &master),
-        None,
-        "the primary's replicas are discovered"
-    );
+    assert_eq!(why(ADDRESSES[0], &master), None, "the primary's replicas are discovered");
     let mut group = group();
     let mut is_foreign = |master: &InstanceInfo, was_primary: bool| {
         group.switches = Vec::from_iter(was_primary.then(|| Switch {
@@ -126,13 +102,7 @@ fn the_address_of_a_keeper_is_no_evidence_also_when_it_is_gone() {
     let mut state = State::default();
     let mut done = |command| _ = apply(&mut state, &Entry::new(command, Timestamp(1)));
     done(Command::Raise { level: LEVEL });
-    done(Command::Monitor {
-        name: group().name,
-        primary: ADDRESSES[0],
-        host: None,
-        quorum: 1,
-        settings: Vec::new(),
-    });
+    done(Command::Monitor { name: group().name, primary: ADDRESSES[0], host: None, quorum: 1, settings: Vec::new() });
     let keeper: Address = "10.0.0.9:6390".parse().unwrap();
     let mut restarted = healthy_info("restarted", Role::Replica);
     (restarted.primary, restarted.lineage) = (Some(keeper), lineage("fresh"));
@@ -151,10 +121,8 @@ fn the_address_of_a_keeper_is_no_evidence_also_when_it_is_gone() {
 fn a_primary_with_a_copy_of_its_own_replica_has_the_data_of_the_group() {
     let mut group = group();
     let mut promoted = member("b");
-    promoted.lineage = Some(Lineage {
-        replid: "promoted".into(),
-        replid2: group.primary_lineage().map(|ours| ours.replid.clone()),
-    });
+    promoted.lineage =
+        Some(Lineage { replid: "promoted".into(), replid2: group.primary_lineage().map(|ours| ours.replid.clone()) });
     let mut turned = healthy_info("a", Role::Replica);
     turned.lineage = lineage("promoted");
     let copied_other = |group: &Group, address| has_other_data(group, &group.members[&address], &turned);
@@ -162,10 +130,7 @@ fn a_primary_with_a_copy_of_its_own_replica_has_the_data_of_the_group() {
     group.members.insert(ADDRESSES[1], promoted.clone());
     assert!(!copied_other(&group, ADDRESSES[0]));
     group.members.insert(ADDRESSES[2], member("c"));
-    assert!(
-        copied_other(&group, ADDRESSES[2]),
-        "another replica lacks the writes of the primary"
-    );
+    assert!(copied_other(&group, ADDRESSES[2]), "another replica lacks the writes of the primary");
     promoted.synced = false;
     group.members.insert(ADDRESSES[1], promoted);
     assert!(copied_other(&group, ADDRESSES[0]), "that one had copied other data");
@@ -176,25 +141,12 @@ fn a_strict_group_trusts_only_recorded_processes() {
     let mut group = group();
     group.config.identity = IdentityPolicy::Strict;
     let strict = |address, member: &Member, run_id| {
-        foreign_evidence(
-            &group,
-            &OtherGroup,
-            address,
-            member,
-            &healthy_info(run_id, Role::Replica),
-        )
-        .is_some()
+        foreign_evidence(&group, &OtherGroup, address, member, &healthy_info(run_id, Role::Replica)).is_some()
     };
     assert!(!strict(ADDRESSES[1], &member("b"), "b"));
     assert!(strict(ADDRESSES[1], &member("b"), "restarted"));
-    assert!(
-        strict(ADDRESSES[1], &Member::default(), "b"),
-        "a discovered replica waits too"
-    );
-    assert!(
-        !strict(ADDRESSES[0], &Member::default(), "a"),
-        "MONITOR vouched for its primary"
-    );
+    assert!(strict(ADDRESSES[1], &Member::default(), "b"), "a discovered replica waits too");
+    assert!(!strict(ADDRESSES[0], &Member::default(), "a"), "MONITOR vouched for its primary");
 }
 
 /// A master without a replication id of the group at the address of a replica, whose files are on record.
@@ -207,16 +159,10 @@ struct Occupant {
 
 impl Occupant {
     fn with_files(config_file: Option<&str>, dir: &str) -> Self {
-        let files = InstanceFiles {
-            config_file: Some("/etc/redis.conf".into()),
-            dir: "/var/lib/redis".into(),
-        };
+        let files = InstanceFiles { config_file: Some("/etc/redis.conf".into()), dir: "/var/lib/redis".into() };
         Self {
             group: group(),
-            member: Member {
-                files: Some(files.into()),
-                ..member("b")
-            },
+            member: Member { files: Some(files.into()), ..member("b") },
             info: InstanceInfo {
                 config_file: config_file.map(Into::into),
                 lineage: lineage("fresh"),
@@ -237,13 +183,7 @@ impl Occupant {
 
     fn identity(mut self) -> Identity {
         self.group.members.insert(ADDRESSES[1], self.member.clone());
-        identify(
-            &self.group,
-            &OtherGroup,
-            (ADDRESSES[1], &self.member),
-            &self.info,
-            &self.dir,
-        )
+        identify(&self.group, &OtherGroup, (ADDRESSES[1], &self.member), &self.info, &self.dir)
     }
 
     fn kind(self) -> Option<QuarantineKind> {
@@ -257,15 +197,8 @@ impl Occupant {
 #[test]
 fn files_tell_an_unrelated_server_from_a_member_and_the_number_of_keys_does_not() {
     for keys in [1, 700, 100_000_000] {
-        let kind = |config_file, dir| {
-            Occupant::with_files(config_file, dir)
-                .with(|it| it.info.keys = keys)
-                .kind()
-        };
-        assert_eq!(
-            kind(Some("/etc/billing.conf"), "/srv/billing"),
-            Some(QuarantineKind::ForeignFiles)
-        );
+        let kind = |config_file, dir| Occupant::with_files(config_file, dir).with(|it| it.info.keys = keys).kind();
+        assert_eq!(kind(Some("/etc/billing.conf"), "/srv/billing"), Some(QuarantineKind::ForeignFiles));
         assert_eq!(kind(None, "/srv/billing"), Some(QuarantineKind::ForeignFiles));
         assert_eq!(kind(Some("/etc/redis.conf"), "/mnt/new-disk"), None);
         assert_eq!(kind(Some("/etc/valkey.conf"), "/var/lib/redis"), None);
@@ -279,9 +212,7 @@ fn other_files_prove_nothing_while_they_are_unknown_or_other_evidence_speaks_for
     assert!(is_member(|it| it.member.files = None), "recorded by an earlier release");
     assert!(is_member(|it| it.info.keys = 0), "it has nothing to lose");
     assert!(is_member(|it| it.info.lineage = lineage("data")));
-    assert!(is_member(
-        |it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))
-    ));
+    assert!(is_member(|it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))));
     let restored = Occupant::unrelated().with(|it| it.group.unproven = true);
     assert_eq!(restored.identity(), Identity::Undecided);
 }
@@ -290,10 +221,7 @@ fn other_files_prove_nothing_while_they_are_unknown_or_other_evidence_speaks_for
 #[test]
 fn a_quarantine_for_other_files_outlasts_an_empty_moment_and_ends_with_the_return_of_the_member() {
     let empty = |it: &mut Occupant| (it.member.quarantine, it.info.keys) = (Some(Quarantine::FOREIGN_FILES.into()), 0);
-    assert_eq!(
-        Occupant::unrelated().with(empty).kind(),
-        Some(QuarantineKind::ForeignFiles)
-    );
+    assert_eq!(Occupant::unrelated().with(empty).kind(), Some(QuarantineKind::ForeignFiles));
     assert_eq!(Occupant::with_files(None, "/var/lib/redis").with(empty).kind(), None);
 }
 
@@ -303,20 +231,14 @@ fn a_quarantine_of_an_earlier_release_stays_until_the_instance_follows_or_is_emp
         let stored =
             "has keys that this group never had; if it belongs to g, this deletes its keys and adds it: redis-cli";
         let alike = Occupant::with_files(Some("/etc/redis.conf"), "/var/lib/redis");
-        alike
-            .with(|it| it.member.quarantine = Some(stored.into()))
-            .with(change)
-            .kind()
+        alike.with(|it| it.member.quarantine = Some(stored.into())).with(change).kind()
     };
     assert_eq!(kind(|_| {}), Some(QuarantineKind::ForeignKeys));
     let has_id_of_empty_file =
         |it: &mut Occupant| (it.info.lineage, it.info.loaded) = (lineage("data"), LoadedKeys::Snapshot(0));
     assert_eq!(kind(has_id_of_empty_file), Some(QuarantineKind::ForeignKeys));
     assert_eq!(kind(|it| it.info.keys = 0), None);
-    assert_eq!(
-        kind(|it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))),
-        None
-    );
+    assert_eq!(kind(|it| (it.info.role, it.info.primary) = (Role::Replica, Some(ADDRESSES[0]))), None);
 }
 
 #[test]
@@ -325,10 +247,7 @@ fn a_master_that_was_never_a_replica_or_got_keys_while_joining_is_unrelated() {
     let never_seen = alike().with(|it| (it.member, it.info.keys) = (Member::default(), 0));
     assert!(matches!(never_seen.identity(), Identity::Unrelated(why) if why.starts_with(NEVER_FOLLOWED)));
     let joining = |keys| alike().with(|it| (it.member.joining, it.member.synced, it.info.keys) = (true, false, keys));
-    assert_eq!(
-        [joining(0).kind(), joining(1).kind()],
-        [None, Some(QuarantineKind::ForeignKeys)]
-    );
+    assert_eq!([joining(0).kind(), joining(1).kind()], [None, Some(QuarantineKind::ForeignKeys)]);
     let with_id = joining(1).with(|it| it.info.lineage = lineage("data"));
     assert_eq!(with_id.kind(), Some(QuarantineKind::ForeignKeys));
 }
@@ -339,15 +258,7 @@ fn a_replica_that_gets_other_data_by_a_host_name_is_unrelated() {
     (follower.primary, follower.primary_host, follower.primary_port) = (None, "billing".to_owned(), 6379);
     assert_eq!(why(ADDRESSES[1], &follower), None, "the name leads to the primary");
     follower.lineage = lineage("other");
-    assert!(
-        why(ADDRESSES[1], &follower)
-            .unwrap()
-            .starts_with("follows billing:6379")
-    );
+    assert!(why(ADDRESSES[1], &follower).unwrap().starts_with("follows billing:6379"));
     follower.sync_in_progress = true;
-    assert_eq!(
-        why(ADDRESSES[1], &follower),
-        None,
-        "its id is not that of its source yet"
-    );
+    assert_eq!(why(ADDRESSES[1], &follower), None, "its id is not that of its source yet");
 }

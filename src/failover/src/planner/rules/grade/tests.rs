@@ -33,20 +33,12 @@ impl Scene {
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, down_ms.or(Some(60_000)));
         let old = None;
         let stalled_ms = 0;
-        Self {
-            replica,
-            old,
-            down_ms,
-            stalled_ms,
-        }
+        Self { replica, old, down_ms, stalled_ms }
     }
 
     fn look<T>(&self, look: impl FnOnce(&Facts<'_>) -> T) -> T {
         let mut group = group();
-        let replica = Member {
-            old: self.old,
-            ..member("b")
-        };
+        let replica = Member { old: self.old, ..member("b") };
         group.members.insert(ADDRESSES[1], replica);
         let mut primary = up_sighting(healthy_info("a", Role::Primary), NOW);
         if let Some(ms) = self.down_ms {
@@ -78,21 +70,13 @@ impl Scene {
                 Err(why) => return Some(why),
             };
             let why = objection(facts, purpose, replica).map(|objection| objection.why.into());
-            wait.zip(why).map(|(Wait { on, until }, why)| Ineligible::Waiting {
-                on,
-                until,
-                gap_ms: None,
-                why,
-            })
+            wait.zip(why).map(|(Wait { on, until }, why)| Ineligible::Waiting { on, until, gap_ms: None, why })
         })
     }
 
     /// Whether an automatic failover accepts the replica after a wait.
     fn waits(&self) -> bool {
-        matches!(
-            self.unfit(SelectionPurpose::Outage),
-            Some(Ineligible::Waiting { until: Some(_), .. })
-        )
+        matches!(self.unfit(SelectionPurpose::Outage), Some(Ineligible::Waiting { until: Some(_), .. }))
     }
 
     fn mark(&self) -> Option<StaleReason> {
@@ -109,10 +93,7 @@ fn a_restarted_replica_is_old_until_it_is_in_sync() {
     assert_eq!(case.mark(), Some(StaleReason::Restarted));
     case.old = case.mark();
     assert!(matches!(case.unfit(SelectionPurpose::Outage), Some(Ineligible::Waiting { on, .. }) if on == ADDRESSES[0]));
-    assert_eq!(
-        case.unfit(SelectionPurpose::Planned),
-        Some(Ineligible::StaleAfterRestart)
-    );
+    assert_eq!(case.unfit(SelectionPurpose::Planned), Some(Ineligible::StaleAfterRestart));
     assert_eq!(case.unfit(SelectionPurpose::OldData), None, "an operator accepts it");
     case.replica.run_id = RunId::new("b");
     case.replica.primary_link_down_ms = Some(1_000);
@@ -144,10 +125,7 @@ fn a_detached_replica_is_as_old_as_that() {
     detached.down_ms = Some(1_000);
     assert!(detached.waits(), "within ten times the default down-after");
     detached.old = Some(StaleReason::Since(Timestamp(LOG.0 - 302_000)));
-    assert_eq!(
-        detached.unfit(SelectionPurpose::Outage),
-        Some(Ineligible::DisconnectedTooLong)
-    );
+    assert_eq!(detached.unfit(SelectionPurpose::Outage), Some(Ineligible::DisconnectedTooLong));
     detached.down_ms = Some(3_000);
     assert!(detached.waits(), "the primary died just after that");
 }
@@ -168,20 +146,13 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
             case.look(|facts| {
                 let mut sightings = facts.input.sightings.clone();
                 sightings.get_mut(&ADDRESSES[0]).unwrap().offset_history = known.into();
-                let input = PlannerInput {
-                    sightings: &sightings,
-                    ..*facts.input
-                };
+                let input = PlannerInput { sightings: &sightings, ..*facts.input };
                 let facts = Facts::new(&input, facts.state, NOW);
                 grade_data(&facts, SelectionPurpose::Outage, facts.member(ADDRESSES[1]).unwrap()).err()
             })
         };
         let has = case.replica.data_offset();
-        assert_eq!(
-            unfit(&[(400_000, has), (100_000, has + 9)], &case),
-            None,
-            "it is behind"
-        );
+        assert_eq!(unfit(&[(400_000, has), (100_000, has + 9)], &case), None, "it is behind");
         let old = unfit(&[(400_000, has + 1), (100_000, has + 9)], &case);
         assert_eq!(old, Some(Ineligible::DisconnectedTooLong));
     }
@@ -200,22 +171,14 @@ fn a_replica_that_has_everything_is_not_dated_by_the_fork_that_it_has_passed() {
             let mut written = StreamHistory::default();
             written.record(&healthy_info("a", Role::Primary), NOW.minus(400_000));
             sightings.get_mut(&ADDRESSES[0]).unwrap().offset_history = written.into();
-            let input = PlannerInput {
-                group: &group,
-                sightings: &sightings,
-                ..*facts.input
-            };
+            let input = PlannerInput { group: &group, sightings: &sightings, ..*facts.input };
             let facts = Facts::new(&input, facts.state, NOW);
             age::lag_ms(&facts, facts.member(ADDRESSES[1]).unwrap())
         })
     };
     assert_eq!(lag_ms(&case), 0);
     case.replica.lineage.as_mut().unwrap().replid = "drawn-at-its-restart".into();
-    assert_eq!(
-        lag_ms(&case),
-        400_000,
-        "a snapshot of the former stream ends at its fork"
-    );
+    assert_eq!(lag_ms(&case), 400_000, "a snapshot of the former stream ends at its fork");
 }
 
 /// A node that stood still for minutes finds the primary dead, and the replicas without a link for as long.
@@ -223,10 +186,7 @@ fn a_replica_that_has_everything_is_not_dated_by_the_fork_that_it_has_passed() {
 fn a_late_judgement_makes_no_replica_old() {
     let mut case = Scene::new(Some(1_000));
     case.replica.primary_link_down_ms = Some(400_000);
-    assert_eq!(
-        case.unfit(SelectionPurpose::Outage),
-        Some(Ineligible::DisconnectedTooLong)
-    );
+    assert_eq!(case.unfit(SelectionPurpose::Outage), Some(Ineligible::DisconnectedTooLong));
     case.stalled_ms = 400_000;
     assert_eq!(case.unfit(SelectionPurpose::Outage), None);
 }
@@ -235,10 +195,7 @@ fn a_late_judgement_makes_no_replica_old() {
 #[test]
 fn a_planned_move_needs_a_connected_replica() {
     let lost = Scene::new(None);
-    assert_eq!(
-        lost.unfit(SelectionPurpose::Coordinated),
-        Some(Ineligible::NotConnected)
-    );
+    assert_eq!(lost.unfit(SelectionPurpose::Coordinated), Some(Ineligible::NotConnected));
     assert_eq!(lost.unfit(SelectionPurpose::Planned), Some(Ineligible::NotConnected));
     assert!(lost.waits());
 }
@@ -252,10 +209,7 @@ fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
         classified(&Facts::new(&input, &memory, NOW), ADDRESSES[1], &member("b"), &info).origin == Origin::FullCopy
     };
     assert!(complete(|_| {}));
-    assert!(
-        complete(|info| (info.replica_offset, info.keys) = (0, 0)),
-        "a copy of a primary that had nothing yet"
-    );
+    assert!(complete(|info| (info.replica_offset, info.keys) = (0, 0)), "a copy of a primary that had nothing yet");
     let lost = |info: &mut InstanceInfo| (info.primary_link_up, info.primary_link_down_ms) = (false, Some(2_000));
     assert!(complete(lost), "it has lost its primary");
     assert!(

@@ -18,15 +18,9 @@ fn more(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) 
 }
 
 fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
-    let (mut primary, mut replica) = (
-        healthy_info("restarted", Role::Primary),
-        healthy_info("b", Role::Replica),
-    );
+    let (mut primary, mut replica) = (healthy_info("restarted", Role::Primary), healthy_info("b", Role::Replica));
     (primary.primary_offset, primary.second_offset) = (50, 51);
-    primary.lineage = Some(Lineage {
-        replid: "fresh".into(),
-        replid2: Some("data".into()),
-    });
+    primary.lineage = Some(Lineage { replid: "fresh".into(), replid2: Some("data".into()) });
     (primary.keys, replica.keys) = (60, 100);
     let mut known = member("b");
     change(&mut primary, &mut replica, &mut known);
@@ -47,18 +41,12 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut Instanc
 fn a_replica_that_replies_again_is_waited_for() {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let (mut primary, mut replica) = (
-        healthy_info("restarted", Role::Primary),
-        healthy_info("b", Role::Replica),
-    );
+    let (mut primary, mut replica) = (healthy_info("restarted", Role::Primary), healthy_info("b", Role::Replica));
     (primary.keys, primary.second_offset, replica.keys) = (10, 0, 100);
     primary.loaded = LoadedKeys::Snapshot(0);
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     let waits = |verdict| {
-        let seen = Sighting {
-            verdict,
-            ..up_sighting(replica.clone(), NOW)
-        };
+        let seen = Sighting { verdict, ..up_sighting(replica.clone(), NOW) };
         let input = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
@@ -76,10 +64,7 @@ fn a_replica_that_replies_again_is_waited_for() {
 fn is_awaited(verdict: Verdict, after_ms: DurationMs, change: impl FnOnce(&mut InstanceInfo)) -> bool {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
-    let (mut primary, mut replica) = (
-        healthy_info("restarted", Role::Primary),
-        healthy_info("b", Role::Replica),
-    );
+    let (mut primary, mut replica) = (healthy_info("restarted", Role::Primary), healthy_info("b", Role::Replica));
     (primary.keys, primary.primary_offset, primary.loaded) = (0, 0, LoadedKeys::Snapshot(0));
     primary.lineage.as_mut().unwrap().replid = "fresh".into();
     change(&mut replica);
@@ -108,9 +93,7 @@ fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
     let away = Verdict::Down { since: NOW };
     assert!(is_awaited(away, 1_000, |_| {}));
     assert!(!is_awaited(away, later, |_| {}), "the wait is over");
-    let long_gone = Verdict::Down {
-        since: NOW.minus(60_000),
-    };
+    let long_gone = Verdict::Down { since: NOW.minus(60_000) };
     assert!(!is_awaited(long_gone, 1_000, |_| {}));
     assert!(!is_awaited(away, 1_000, |info| info.keys = 0));
     let copies = |info: &mut InstanceInfo| (info.keys, info.sync_in_progress) = (0, true);
@@ -136,10 +119,7 @@ fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_n
 #[test]
 fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
     assert!(more(|_, _, _| {}));
-    assert!(
-        !more(|_, replica, _| replica.replica_offset = 50),
-        "it was stopped in order"
-    );
+    assert!(!more(|_, replica, _| replica.replica_offset = 50), "it was stopped in order");
     assert!(more(|_, replica, _| replica.replica_offset = 51));
     assert!(!more(|_, replica, _| replica.keys = 0));
     assert!(
@@ -150,10 +130,7 @@ fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
         more(|_, replica, _| replica.replica_offset = InstanceInfo::NO_OFFSET),
         "a new copy has begun, and the old one is still there"
     );
-    assert!(
-        !more(|primary, _, _| primary.primary_offset = 100),
-        "clients have written more since than it would lose"
-    );
+    assert!(!more(|primary, _, _| primary.primary_offset = 100), "clients have written more since than it would lose");
 }
 
 /// An instance saves each copy that it gets, also that of a group without keys. After a power cut that is its last snapshot.
@@ -184,8 +161,7 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
     };
     assert!(restarted(LoadedKeys::Snapshot(0), |_, _| {}));
     assert!(
-        restarted(LoadedKeys::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
-            (5_000, 119)),
+        restarted(LoadedKeys::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) = (5_000, 119)),
         "the number of new keys proves nothing"
     );
     assert!(
@@ -194,27 +170,15 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
     );
     let other =
         |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.lineage.as_mut().unwrap().replid = "fresh".into();
-    assert!(
-        !restarted(LoadedKeys::Snapshot(0), other),
-        "it has copied the primary already"
-    );
+    assert!(!restarted(LoadedKeys::Snapshot(0), other), "it has copied the primary already");
     let from_log = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
         replica.lineage.as_mut().unwrap().replid = "drawn at its start".into();
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
         replica.replica_offset = InstanceInfo::NO_OFFSET;
     };
-    assert!(
-        restarted(LoadedKeys::Snapshot(0), from_log),
-        "it has an append-only file"
-    );
-    assert!(
-        restarted(LoadedKeys::Snapshot(65), |_, _| {}),
-        "its snapshot is from before the first replica came"
-    );
-    assert!(
-        !restarted(LoadedKeys::AtLeast(0), |_, _| {}),
-        "before Redis 7.0, it may have loaded and changed them"
-    );
+    assert!(restarted(LoadedKeys::Snapshot(0), from_log), "it has an append-only file");
+    assert!(restarted(LoadedKeys::Snapshot(65), |_, _| {}), "its snapshot is from before the first replica came");
+    assert!(!restarted(LoadedKeys::AtLeast(0), |_, _| {}), "before Redis 7.0, it may have loaded and changed them");
     assert!(!restarted(LoadedKeys::AtLeast(1), |_, _| {}));
     assert!(!restarted(LoadedKeys::Unknown, |_, _| {}), "an append-only file");
 }
@@ -225,10 +189,7 @@ fn a_replica_that_was_restarted_as_a_master_has_what_came_before() {
         more(|_, replica, _| {
             replica.role = Role::Primary;
             (replica.second_offset, replica.keys) = (offset, 60);
-            replica.lineage = Some(Lineage {
-                replid: "its own".into(),
-                replid2: Some("data".into()),
-            });
+            replica.lineage = Some(Lineage { replid: "its own".into(), replid2: Some("data".into()) });
         })
     };
     assert!(split_at(60));
@@ -240,10 +201,7 @@ fn a_replica_that_was_restarted_as_a_master_has_what_came_before() {
 fn the_replica_of_an_instance_that_was_promoted_in_another_region_does_not_replace_it() {
     let follows = |promoted| {
         let mut group = group();
-        let source = Member {
-            promoted,
-            ..member("b")
-        };
+        let source = Member { promoted, ..member("b") };
         group.members.insert(ADDRESSES[2], source);
         more_in(group, |_, replica, _| replica.primary = Some(ADDRESSES[2]))
     };
@@ -258,10 +216,7 @@ fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_pr
         more(|_, replica, known| {
             replica.role = Role::Primary;
             (replica.second_offset, replica.primary_offset) = (split_at, split_at - 1);
-            replica.lineage = Some(Lineage {
-                replid: "its own".into(),
-                replid2: Some("data".into()),
-            });
+            replica.lineage = Some(Lineage { replid: "its own".into(), replid2: Some("data".into()) });
             (known.promoted, known.old) = (promoted_abroad, Some(StaleReason::Restarted));
             replica.unsaved_changes = 1;
         })
@@ -276,10 +231,7 @@ fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_pr
 fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
     let is_replaced = |is_ephemeral, change: fn(&mut InstanceInfo, &mut InstanceInfo)| {
         let mut group = group();
-        group
-            .members
-            .values_mut()
-            .for_each(|member| member.ephemeral = is_ephemeral);
+        group.members.values_mut().for_each(|member| member.ephemeral = is_ephemeral);
         more_in(group, |primary, replica, _| {
             (primary.keys, primary.second_offset, primary.loaded) = (0, 0, LoadedKeys::AtLeast(0));
             primary.lineage.as_mut().unwrap().replid2 = None;
@@ -290,10 +242,7 @@ fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
     assert!(!is_replaced(false, |_, replica| replica.volatile_keys = replica.keys));
     assert!(!is_replaced(false, |primary, _| primary.unsaved_changes = 100));
     // Clients write before any node has seen the new process.
-    assert!(is_replaced(false, |primary, _| (
-        primary.keys,
-        primary.unsaved_changes
-    ) = (40, 59)));
+    assert!(is_replaced(false, |primary, _| (primary.keys, primary.unsaved_changes) = (40, 59)));
     assert!(
         !is_replaced(false, |primary, replica| {
             (primary.keys, primary.unsaved_changes, replica.volatile_keys) = (40, 59, 1);
@@ -301,10 +250,7 @@ fn without_a_position_a_primary_stays_unless_it_loaded_nothing() {
         "it may have loaded the other 99, and clients deleted 59"
     );
     // A primary without persistence still loads the RDB of its last full sync. The replica has 100 keys.
-    assert!(is_replaced(true, |primary, _| (
-        primary.keys,
-        primary.unsaved_changes
-    ) = (40, 59)));
+    assert!(is_replaced(true, |primary, _| (primary.keys, primary.unsaved_changes) = (40, 59)));
     assert!(
         !is_replaced(true, |primary, _| (primary.keys, primary.unsaved_changes) = (40, 60)),
         "it may have loaded them all, and clients deleted 60"

@@ -26,10 +26,7 @@ fn served_until(at: Instant, info: Option<InstanceInfo>) -> Sighting {
         verdict: Verdict::Down { since: at },
         last_info_at: info.as_ref().map(|_| at),
         last_info: info.map(Arc::new),
-        continuity: Continuity {
-            served_at: Some(at),
-            ..Continuity::default()
-        },
+        continuity: Continuity { served_at: Some(at), ..Continuity::default() },
         ..Sighting::default()
     }
 }
@@ -48,16 +45,9 @@ fn unfit_with(
     memory: &PlannerState,
     purpose: SelectionPurpose,
 ) -> Option<Ineligible> {
-    let input = PlannerInput {
-        group,
-        sightings,
-        ..scene()
-    };
+    let input = PlannerInput { group, sightings, ..scene() };
     let selection = select(&input, memory, purpose, NOW);
-    assert_eq!(
-        selection.chosen.is_none(),
-        selection.ineligible.contains_key(&ADDRESSES[1])
-    );
+    assert_eq!(selection.chosen.is_none(), selection.ineligible.contains_key(&ADDRESSES[1]));
     selection.ineligible.get(&ADDRESSES[1]).cloned()
 }
 
@@ -88,18 +78,9 @@ fn each_filter_gives_its_reason() {
         change(&mut seen);
         reason(&group, seen, SelectionPurpose::Outage)
     };
-    assert_eq!(
-        unfit(|seen| seen.verdict = Verdict::Down { since: NOW }),
-        Some(Ineligible::Down)
-    );
-    assert_eq!(
-        unfit(|seen| seen.verdict = Verdict::Unknown),
-        Some(Ineligible::NotProbed)
-    );
-    assert_eq!(
-        unfit(|seen| seen.link = LinkState::Disconnected),
-        Some(Ineligible::Disconnected)
-    );
+    assert_eq!(unfit(|seen| seen.verdict = Verdict::Down { since: NOW }), Some(Ineligible::Down));
+    assert_eq!(unfit(|seen| seen.verdict = Verdict::Unknown), Some(Ineligible::NotProbed));
+    assert_eq!(unfit(|seen| seen.link = LinkState::Disconnected), Some(Ineligible::Disconnected));
     assert_eq!(unfit(|seen| seen.last_info = None), Some(Ineligible::NoInfo));
     assert_eq!(changed(|info| info.priority = Some(0)), Some(Ineligible::PriorityZero));
     // A replica with `replica-announced no` can still be promoted, as by Sentinel.
@@ -108,10 +89,7 @@ fn each_filter_gives_its_reason() {
     assert_eq!(changed(|info| info.sync_in_progress = true), None, "it keeps its data");
     let first_sync = |info: &mut InstanceInfo| (info.sync_in_progress, info.keys) = (true, 0);
     assert_eq!(changed(first_sync), Some(Ineligible::Resyncing));
-    assert_eq!(
-        changed(|info| info.run_id = RunId::new("another")),
-        Some(Ineligible::Restarted)
-    );
+    assert_eq!(changed(|info| info.run_id = RunId::new("another")), Some(Ineligible::Restarted));
     let receives = |info: &mut InstanceInfo| (info.replica_offset, info.keys) = (1, 0);
     assert_eq!(changed(receives), Some(Ineligible::NothingReceived));
     let lost = |info: &mut InstanceInfo| (info.keys, info.lineage) = (0, None);
@@ -143,17 +121,10 @@ fn of_replicas_without_an_offset_the_one_with_more_data_is_best() {
     let with = |run_id: &str, primary_offset: u64| {
         let mut info = healthy_info(run_id, Role::Replica);
         (info.primary_offset, info.replica_offset) = (primary_offset, 1);
-        Sighting {
-            last_info: Some(Arc::new(info)),
-            ..seen.clone()
-        }
+        Sighting { last_info: Some(Arc::new(info)), ..seen.clone() }
     };
     let sightings = BTreeMap::from([(ADDRESSES[1], with("b", 4_390)), (ADDRESSES[2], with("c", 6_906))]);
-    let input = PlannerInput {
-        group: &group,
-        sightings: &sightings,
-        ..scene()
-    };
+    let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
     let chosen = select(&input, &PlannerState::new(NOW), SelectionPurpose::Outage, NOW).chosen;
     assert_eq!(chosen, Some((ADDRESSES[2], RunId::new("c"))));
 }
@@ -175,53 +146,27 @@ fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
         let with = |run_id: &str, (offset, priority): (u64, u32)| {
             let mut info = healthy_info(run_id, Role::Replica);
             (info.replica_offset, info.priority) = (offset, Some(priority));
-            Sighting {
-                last_info: Some(Arc::new(info)),
-                ..seen.clone()
-            }
+            Sighting { last_info: Some(Arc::new(info)), ..seen.clone() }
         };
         let sightings = BTreeMap::from([(ADDRESSES[1], with("b", first)), (ADDRESSES[2], with("c", second))]);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            fleet: elsewhere,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, fleet: elsewhere, ..scene() };
         let selection = select(&input, &PlannerState::new(NOW), purpose, NOW);
-        assert_eq!(
-            selection.chosen.map(|(address, _)| address),
-            selection.eligible.first().copied()
-        );
+        assert_eq!(selection.chosen.map(|(address, _)| address), selection.eligible.first().copied());
         selection.eligible
     };
     let (far_first, near_first) = ([ADDRESSES[1], ADDRESSES[2]], [ADDRESSES[2], ADDRESSES[1]]);
     let equal = [(1_000, 100), (1_000, 100)];
     let without_zones = State::default();
-    assert_eq!(
-        order(&without_zones, SelectionPurpose::Outage, equal),
-        far_first,
-        "the run id"
-    );
+    assert_eq!(order(&without_zones, SelectionPurpose::Outage, equal), far_first, "the run id");
     assert_eq!(order(&Zoned, SelectionPurpose::Outage, equal), near_first);
-    assert_eq!(
-        order(&Zoned, SelectionPurpose::Outage, [(1_000, 99), (1_000, 100)]),
-        far_first
-    );
+    assert_eq!(order(&Zoned, SelectionPurpose::Outage, [(1_000, 99), (1_000, 100)]), far_first);
     let more_data = [(1_001, 100), (1_000, 100)];
     assert_eq!(order(&Zoned, SelectionPurpose::Outage, more_data), far_first);
-    assert_eq!(
-        order(&Zoned, SelectionPurpose::Coordinated, more_data),
-        near_first,
-        "it gets all data first"
-    );
+    assert_eq!(order(&Zoned, SelectionPurpose::Coordinated, more_data), near_first, "it gets all data first");
     let far_behind = [((16 << 20) * 2, 100), (1_000, 100)];
     assert_eq!(order(&Zoned, SelectionPurpose::Coordinated, far_behind), far_first);
     let less_data = [(1_000, 100), (1_001, 100)];
-    assert_eq!(
-        order(&without_zones, SelectionPurpose::Coordinated, less_data),
-        near_first,
-        "the offset"
-    );
+    assert_eq!(order(&without_zones, SelectionPurpose::Coordinated, less_data), near_first, "the offset");
 }
 
 /// Its promotion would be aborted for that, again and again.
@@ -283,15 +228,8 @@ fn a_connection_that_is_being_opened_does_not_count() {
     };
     let fault = OrderLinkError::Failed;
     assert_eq!(unfit(OrderLinkState::Opening), Some(Ineligible::Disconnected));
-    assert_eq!(
-        unfit(OrderLinkState::Failed { at: NOW, fault }),
-        Some(Ineligible::Disconnected)
-    );
-    let open = OrderLinkState::Open {
-        info: Arc::new(healthy_info("b", Role::Replica)),
-        facts_at: NOW,
-        reading: false,
-    };
+    assert_eq!(unfit(OrderLinkState::Failed { at: NOW, fault }), Some(Ineligible::Disconnected));
+    let open = OrderLinkState::Open { info: Arc::new(healthy_info("b", Role::Replica)), facts_at: NOW, reading: false };
     assert_eq!(unfit(open), None);
 }
 
@@ -303,10 +241,7 @@ fn a_refused_connection_counts_until_the_next_reply_of_the_replica() {
     let mut unfit = |heard_at: Instant| {
         seen.ok_reply_at = heard_at;
         let mut memory = PlannerState::new(NOW);
-        let refused = OrderLinkState::Failed {
-            at: Instant(NOW.0 - 500),
-            fault: OrderLinkError::Refused,
-        };
+        let refused = OrderLinkState::Failed { at: Instant(NOW.0 - 500), fault: OrderLinkError::Refused };
         memory.links.insert(ADDRESSES[1], refused);
         let sightings = BTreeMap::from([(ADDRESSES[1], seen.clone())]);
         unfit_with(&group, &sightings, &memory, SelectionPurpose::Planned)
@@ -338,10 +273,7 @@ fn a_replica_that_was_connected_to_the_end_may_have_received_nothing() {
     };
     assert_eq!(unfit(SelectionPurpose::Planned, 0), None);
     assert_eq!(unfit(SelectionPurpose::Outage, 3_000), None);
-    assert_eq!(
-        unfit(SelectionPurpose::Outage, 4_000),
-        Some(Ineligible::NothingReceived)
-    );
+    assert_eq!(unfit(SelectionPurpose::Outage, 4_000), Some(Ineligible::NothingReceived));
 }
 
 #[test]
@@ -356,14 +288,9 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
         let mut replica = healthy_info("b", Role::Replica);
         replica.replica_offset = 0;
         cut_off(&mut replica);
-        let with = |info: InstanceInfo| Sighting {
-            last_info: Some(Arc::new(info)),
-            ..seen.clone()
-        };
-        let sightings = BTreeMap::from([
-            (ADDRESSES[0], served_until(NOW, Some(primary))),
-            (ADDRESSES[1], with(replica)),
-        ]);
+        let with = |info: InstanceInfo| Sighting { last_info: Some(Arc::new(info)), ..seen.clone() };
+        let sightings =
+            BTreeMap::from([(ADDRESSES[0], served_until(NOW, Some(primary))), (ADDRESSES[1], with(replica))]);
         unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     assert_eq!(unfit(0), None);
@@ -375,15 +302,9 @@ fn info_may_be_older_in_a_healthy_group_than_in_an_outage() {
     let (group, mut seen) = healthy();
     seen.last_info_at = Some(Instant(NOW.0 - 5_001));
     assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Planned), None);
-    assert_eq!(
-        reason(&group, seen.clone(), SelectionPurpose::Outage),
-        Some(Ineligible::InfoTooOld)
-    );
+    assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Outage), Some(Ineligible::InfoTooOld));
     seen.last_info_at = Some(Instant(NOW.0 - 30_001));
-    assert_eq!(
-        reason(&group, seen, SelectionPurpose::Planned),
-        Some(Ineligible::InfoTooOld)
-    );
+    assert_eq!(reason(&group, seen, SelectionPurpose::Planned), Some(Ineligible::InfoTooOld));
 }
 
 #[test]
@@ -391,25 +312,16 @@ fn a_replica_that_is_silent_for_more_than_five_seconds_is_not_promoted() {
     let (group, mut seen) = healthy();
     seen.ok_reply_at = Instant(NOW.0 - 5_001);
     seen.last_info_at = Some(Instant(NOW.0 - 5_001));
-    assert_eq!(
-        reason(&group, seen, SelectionPurpose::Planned),
-        Some(Ineligible::Unresponsive)
-    );
+    assert_eq!(reason(&group, seen, SelectionPurpose::Planned), Some(Ineligible::Unresponsive));
 }
 
 #[test]
 fn recorded_marks_and_quarantine_count() {
     let (mut group, seen) = healthy();
     group.members.get_mut(&ADDRESSES[1]).unwrap().synced = false;
-    assert_eq!(
-        reason(&group, seen.clone(), SelectionPurpose::Outage),
-        Some(Ineligible::NeverInSync)
-    );
+    assert_eq!(reason(&group, seen.clone(), SelectionPurpose::Outage), Some(Ineligible::NeverInSync));
     group.members.get_mut(&ADDRESSES[1]).unwrap().quarantine = Some("why".into());
-    assert_eq!(
-        reason(&group, seen, SelectionPurpose::Outage),
-        Some(Ineligible::Quarantined("why".into()))
-    );
+    assert_eq!(reason(&group, seen, SelectionPurpose::Outage), Some(Ineligible::Quarantined("why".into())));
 }
 
 /// After FLUSHALL the primary and the leader died: a replica must still be promoted.
@@ -422,27 +334,17 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
         group.config.accept_loss_after_ms = Some(0);
         cut_off(&mut replica);
         change(&mut group, &mut replica);
-        let with = |info: InstanceInfo| Sighting {
-            last_info: Some(Arc::new(info)),
-            ..seen.clone()
-        };
+        let with = |info: InstanceInfo| Sighting { last_info: Some(Arc::new(info)), ..seen.clone() };
         let primary = written.map(|(primary_offset, keys)| InstanceInfo {
             primary_offset,
             keys,
             ..healthy_info("a", Role::Primary)
         });
-        let sightings = BTreeMap::from([
-            (ADDRESSES[0], served_until(NOW, primary)),
-            (ADDRESSES[1], with(replica)),
-        ]);
+        let sightings = BTreeMap::from([(ADDRESSES[0], served_until(NOW, primary)), (ADDRESSES[1], with(replica))]);
         unfit_among(&group, &sightings, SelectionPurpose::Outage)
     };
     let as_is = |_: &mut Group, _: &mut InstanceInfo| {};
-    assert_eq!(
-        unfit(Some((100, 10)), &as_is),
-        None,
-        "past the offset at which the primary last had keys"
-    );
+    assert_eq!(unfit(Some((100, 10)), &as_is), None, "past the offset at which the primary last had keys");
     assert_eq!(unfit(Some((160, 0)), &as_is), None, "the primary was seen empty too");
     let behind = Some(Ineligible::Behind);
     assert_eq!(unfit(Some((160, 10)), &as_is), behind, "at that offset, without keys");
@@ -465,14 +367,7 @@ fn a_master_is_no_candidate_of_a_coordinated_failover() {
     let (group, seen) = healthy();
     let master = |purpose| {
         let info = Some(Arc::new(healthy_info("b", Role::Primary)));
-        reason(
-            &group,
-            Sighting {
-                last_info: info,
-                ..seen.clone()
-            },
-            purpose,
-        )
+        reason(&group, Sighting { last_info: info, ..seen.clone() }, purpose)
     };
     assert_eq!(master(SelectionPurpose::Coordinated), Some(Ineligible::Master));
     assert_eq!(master(SelectionPurpose::Planned), None);
@@ -482,21 +377,14 @@ fn a_master_is_no_candidate_of_a_coordinated_failover() {
 #[test]
 fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     let (group, seen) = healthy();
-    let with = |info: InstanceInfo| Sighting {
-        last_info: Some(Arc::new(info)),
-        ..seen.clone()
-    };
+    let with = |info: InstanceInfo| Sighting { last_info: Some(Arc::new(info)), ..seen.clone() };
     let mut primary = healthy_info("a", Role::Primary);
     primary.release = ServerRelease::redis("7.0.15");
     let mut replica = healthy_info("b", Role::Replica);
     (replica.release, replica.primary_link_up) = (ServerRelease::redis("6.2.14"), false);
     (replica.replica_offset, replica.keys) = (1, 0);
     let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
-    let input = PlannerInput {
-        group: &group,
-        sightings: &sightings,
-        ..scene()
-    };
+    let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
     let selection = select(&input, &PlannerState::new(NOW), SelectionPurpose::Planned, NOW);
     assert_eq!(
         selection.ineligible[&ADDRESSES[1]].to_string(),
@@ -512,10 +400,7 @@ fn the_newest_release_is_promoted_last() {
     let with = |run_id: &str, role, version: &str, offset: u64| {
         let mut info = healthy_info(run_id, role);
         (info.release, info.replica_offset) = (ServerRelease::redis(version), offset);
-        Sighting {
-            last_info: Some(Arc::new(info)),
-            ..seen.clone()
-        }
+        Sighting { last_info: Some(Arc::new(info)), ..seen.clone() }
     };
     let chosen = |purpose, older_has: u64| {
         let sightings = BTreeMap::from([
@@ -523,26 +408,14 @@ fn the_newest_release_is_promoted_last() {
             (ADDRESSES[1], with("b", Role::Replica, "7.0.15", 100)),
             (ADDRESSES[2], with("c", Role::Replica, "6.2.14", older_has)),
         ]);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
         let chosen = select(&input, &PlannerState::new(NOW), purpose, NOW).chosen;
         chosen.map(|(address, _)| address)
     };
     assert_eq!(chosen(SelectionPurpose::Coordinated, 99), Some(ADDRESSES[2]));
     assert_eq!(chosen(SelectionPurpose::Planned, 99), Some(ADDRESSES[2]));
-    assert_eq!(
-        chosen(SelectionPurpose::Outage, 99),
-        Some(ADDRESSES[1]),
-        "the data decides"
-    );
-    assert_eq!(
-        chosen(SelectionPurpose::Outage, 100),
-        Some(ADDRESSES[2]),
-        "both have the same"
-    );
+    assert_eq!(chosen(SelectionPurpose::Outage, 99), Some(ADDRESSES[1]), "the data decides");
+    assert_eq!(chosen(SelectionPurpose::Outage, 100), Some(ADDRESSES[2]), "both have the same");
 }
 
 #[test]

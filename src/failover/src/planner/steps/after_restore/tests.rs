@@ -48,31 +48,13 @@ fn planned(group: &Group, seen: &[InstanceInfo]) -> Option<Command> {
 
 fn planned_by(group: &Group, seen: &[InstanceInfo], plan: fn(&PlannerInput<'_>) -> Option<Command>) -> Option<Command> {
     let seen = ADDRESSES.into_iter().zip(seen).map(|(address, info)| {
-        let verdict = if address == group.primary {
-            Verdict::Down { since: NOW }
-        } else {
-            Verdict::Up
-        };
-        let seen = Sighting {
-            verdict,
-            ..up_sighting(info.clone(), NOW)
-        };
+        let verdict = if address == group.primary { Verdict::Down { since: NOW } } else { Verdict::Up };
+        let seen = Sighting { verdict, ..up_sighting(info.clone(), NOW) };
         (address, seen)
     });
     let reach = [1, 2].map(|node| (node, BTreeSet::from(ADDRESSES)));
-    let tally = Tally {
-        down: 3,
-        electorate: 3,
-        reachable: BTreeMap::from(reach),
-        ..Tally::default()
-    };
-    let input = PlannerInput {
-        group,
-        sightings: &seen.collect(),
-        tally: &tally,
-        fleet: &Restored,
-        ..scene()
-    };
+    let tally = Tally { down: 3, electorate: 3, reachable: BTreeMap::from(reach), ..Tally::default() };
+    let input = PlannerInput { group, sightings: &seen.collect(), tally: &tally, fleet: &Restored, ..scene() };
     plan(&input)
 }
 
@@ -94,10 +76,7 @@ fn a_master_that_the_recorded_primary_has_copied_is_adopted_though_it_was_never_
     let adopted = |change: fn(&mut InstanceInfo, &mut InstanceInfo)| {
         let mut group = group();
         group.unproven = true;
-        let never_in_sync = Member {
-            synced: false,
-            ..member("b")
-        };
+        let never_in_sync = Member { synced: false, ..member("b") };
         group.members.insert(ADDRESSES[1], never_in_sync);
         let (mut copy, mut master) = (healthy_info("a", Role::Replica), healthy_info("b", Role::Primary));
         for info in [&mut copy, &mut master] {
@@ -107,15 +86,10 @@ fn a_master_that_the_recorded_primary_has_copied_is_adopted_though_it_was_never_
         matches!(planned(&group, &[copy, master]), Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1])
     };
     assert!(adopted(|_, _| {}));
-    assert!(!adopted(
-        |copy, _| copy.lineage.as_mut().unwrap().replid = "its own".into()
-    ));
+    assert!(!adopted(|copy, _| copy.lineage.as_mut().unwrap().replid = "its own".into()));
     assert!(adopted(|copy, master| restarted(copy, master, 1)));
     assert!(!adopted(|copy, master| restarted(copy, master, 0)), "it has less");
-    assert!(
-        adopted(|copy, master| by_keeper(copy, master, 7)),
-        "the keeper stands in the region of the master"
-    );
+    assert!(adopted(|copy, master| by_keeper(copy, master, 7)), "the keeper stands in the region of the master");
     assert!(!adopted(|copy, master| by_keeper(copy, master, 0)));
     assert!(!adopted(|copy, _| copy.role = Role::Primary));
     assert!(!adopted(|_, master| master.role = Role::Replica));
@@ -184,10 +158,7 @@ fn a_primary_that_has_stepped_down_is_reinstated_despite_the_brake_unless_its_ca
     assert!(!matches!(by_hand, Some(Command::OpenFailover { .. })), "{by_hand:?}");
     for is_braked in [true, false] {
         let adopted = planned(is_braked, Role::Primary, InstanceInfo::NO_PRIMARY);
-        assert!(
-            matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
-            "{adopted:?}"
-        );
+        assert!(matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]), "{adopted:?}");
     }
 }
 
@@ -195,10 +166,7 @@ fn a_primary_that_has_stepped_down_is_reinstated_despite_the_brake_unless_its_ca
 #[test]
 fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
     let mut group = group();
-    let never_in_sync = Member {
-        synced: false,
-        ..member("b")
-    };
+    let never_in_sync = Member { synced: false, ..member("b") };
     group.members.insert(ADDRESSES[1], never_in_sync);
     brake_on(&mut group);
     let proposed = |run_id| {
@@ -206,10 +174,7 @@ fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
         planned_by(&group, &seen, first_command)
     };
     let adopted = proposed("b");
-    assert!(
-        matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
-        "{adopted:?}"
-    );
+    assert!(matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]), "{adopted:?}");
     let restarted = proposed("restarted");
     assert!(
         matches!(&restarted, Some(Command::Learn { members, .. }) if members.contains_key(&ADDRESSES[1])),
@@ -226,11 +191,8 @@ fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
         group.unproven = true;
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         group.members.get_mut(&ADDRESSES[1]).unwrap().old = Some(StaleReason::Restarted);
-        let mut seen = [
-            healthy_info("a", Role::Replica),
-            healthy_info("b", Role::Replica),
-            healthy_info("c", Role::Primary),
-        ];
+        let mut seen =
+            [healthy_info("a", Role::Replica), healthy_info("b", Role::Replica), healthy_info("c", Role::Primary)];
         for copy in &mut seen[..2] {
             copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
             (copy.primary, copy.primary_link_up) = (KEEPER.parse().ok(), false);
@@ -258,10 +220,7 @@ fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
         (seen[1].lineage, seen[1].replica_offset) = (healthy_info("b", Role::Replica).lineage, 300);
     };
     assert_eq!(accepted(has_an_old_one).map(|(address, _)| address), Some(ADDRESSES[0]));
-    assert!(
-        accepted(|group, _| group.unproven = false).is_none(),
-        "the record is right"
-    );
+    assert!(accepted(|group, _| group.unproven = false).is_none(), "the record is right");
     assert!(accepted(|_, seen| seen[2].keys = 1).is_none(), "a master with data");
     let is_written_to = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
         (seen[2].keys, seen[2].loaded) = (1, cfgserver_model::LoadedKeys::Snapshot(0));
@@ -279,10 +238,7 @@ fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
     };
     assert!(accepted(has_run_for_long).is_none(), "clients have written to it since");
     assert!(accepted(|_, seen| seen[2].loading = true).is_none(), "it may have data");
-    assert!(
-        accepted(|_, seen| seen[1].sync_in_progress = true).is_none(),
-        "somebody gives it a copy"
-    );
+    assert!(accepted(|_, seen| seen[1].sync_in_progress = true).is_none(), "somebody gives it a copy");
     assert!(
         accepted(|_, seen| seen[1].primary = "10.0.0.8:6379".parse().ok()).is_none(),
         "an instance that joined after the backup may be the primary"
@@ -291,31 +247,21 @@ fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
 
 /// Whether the planner promotes the replica of a restored group, whose primary is back with a snapshot from before the backup.
 fn is_promoted(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
-    let (mut primary, mut replica) = (
-        healthy_info("restarted", Role::Primary),
-        healthy_info("copied again", Role::Replica),
-    );
+    let (mut primary, mut replica) =
+        (healthy_info("restarted", Role::Primary), healthy_info("copied again", Role::Replica));
     (primary.primary_offset, primary.second_offset) = (50, 51);
-    let lineage = |replid: &str, replid2: Option<&str>| Lineage {
-        replid: replid.into(),
-        replid2: replid2.map(Into::into),
-    };
+    let lineage =
+        |replid: &str, replid2: Option<&str>| Lineage { replid: replid.into(), replid2: replid2.map(Into::into) };
     (primary.lineage, replica.lineage) = (Some(lineage("fresh", Some("data"))), Some(lineage("later", None)));
     (replica.primary_link_up, replica.primary_link_down_ms) = (false, Some(6_000));
     let (mut group, mut known) = (group(), member("b"));
     change(&mut primary, &mut replica, &mut known);
     group.unproven = true;
     group.members.insert(ADDRESSES[1], known);
-    let seen = ADDRESSES
-        .into_iter()
-        .zip([primary, replica].map(|info| up_sighting(info, NOW)));
+    let seen = ADDRESSES.into_iter().zip([primary, replica].map(|info| up_sighting(info, NOW)));
     let (sightings, mut memory) = (BTreeMap::from_iter(seen), PlannerState::new(NOW));
     for _ in 0..5 {
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
         memory.observe(&input, NOW);
         for action in planner::plan(&input, &memory, NOW).actions {
             match action {
@@ -341,10 +287,7 @@ fn a_replica_with_a_history_from_after_the_backup_replaces_a_primary_that_is_bac
 
 #[test]
 fn a_primary_stays_if_the_replica_has_less_or_data_of_unknown_origin() {
-    assert!(!is_promoted(|_, replica, _| (
-        replica.replica_offset,
-        replica.primary_offset
-    ) = (40, 40)));
+    assert!(!is_promoted(|_, replica, _| (replica.replica_offset, replica.primary_offset) = (40, 40)));
     assert!(!is_promoted(|_, replica, _| replica.primary = Some(ADDRESSES[2])));
     assert!(!is_promoted(|_, replica, _| replica.primary_link_down_ms = None));
 }
@@ -366,11 +309,7 @@ fn planned_after(
     group.members.insert(ADDRESSES[1], replica);
     let seen = ADDRESSES.into_iter().zip(seen);
     let sightings = seen.filter_map(|(address, info)| Some((address, up_sighting(info?, now))));
-    let input = PlannerInput {
-        group: &group,
-        sightings: &sightings.collect::<BTreeMap<_, _>>(),
-        ..scene()
-    };
+    let input = PlannerInput { group: &group, sightings: &sightings.collect::<BTreeMap<_, _>>(), ..scene() };
     let memory = PlannerState::new(restored_at);
     let facts = Facts::new(&input, &memory, now);
     let mut builder = PlanBuilder::new(&facts);
@@ -387,10 +326,7 @@ fn a_primary_that_was_replaced_while_it_was_cut_off_is_not_named() {
     let unseen = |_: &mut Member, seen: &mut [Option<InstanceInfo>; 2]| seen[1] = None;
     assert!(planned_after(0, unseen).is_none(), "it may have replaced the primary");
     assert!(proven(planned_after(3_000, unseen)));
-    assert!(
-        proven(planned_after(0, |member, _| member.promoted = true)),
-        "a person did that before the backup"
-    );
+    assert!(proven(planned_after(0, |member, _| member.promoted = true)), "a person did that before the backup");
     let replica = |info: &mut Option<InstanceInfo>| {
         let line = |address| ReplicaLine { address, offset: 1 };
         info.as_mut().unwrap().replicas = ADDRESSES[..2].iter().copied().map(line).collect();
@@ -401,9 +337,7 @@ fn a_primary_that_was_replaced_while_it_was_cut_off_is_not_named() {
     );
     assert!(adopted(planned_after(0, |_, seen| seen.iter_mut().for_each(replica))));
     let other_data = |info: &mut InstanceInfo| info.lineage.as_mut().unwrap().replid2 = Some("older".into());
-    assert!(proven(planned_after(0, |_, seen| other_data(
-        seen[1].as_mut().unwrap()
-    ))));
+    assert!(proven(planned_after(0, |_, seen| other_data(seen[1].as_mut().unwrap()))));
 }
 
 #[test]
@@ -411,20 +345,11 @@ fn a_primary_proves_itself_by_its_role_and_its_data() {
     let proven = |run_id: &str, change: fn(&mut InstanceInfo)| {
         let mut info = healthy_info(run_id, Role::Primary);
         change(&mut info);
-        let group = Group {
-            unproven: true,
-            ..group()
-        };
+        let group = Group { unproven: true, ..group() };
         planned_by(&group, &[info], |input| {
             let mut sightings = input.sightings.clone();
             sightings.values_mut().for_each(|seen| seen.verdict = Verdict::Up);
-            let (input, memory) = (
-                PlannerInput {
-                    sightings: &sightings,
-                    ..*input
-                },
-                PlannerState::new(NOW),
-            );
+            let (input, memory) = (PlannerInput { sightings: &sightings, ..*input }, PlannerState::new(NOW));
             let facts = Facts::new(&input, &memory, NOW);
             let mut builder = PlanBuilder::new(&facts);
             plan(&mut builder);

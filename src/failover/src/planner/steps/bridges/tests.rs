@@ -41,10 +41,7 @@ impl Fleet {
         ];
         Self {
             group,
-            seen: seen
-                .into_iter()
-                .map(|(at, info)| (at, up_sighting(info, NOW)))
-                .collect(),
+            seen: seen.into_iter().map(|(at, info)| (at, up_sighting(info, NOW))).collect(),
             memory: PlannerState::new(Instant(0)),
         }
     }
@@ -55,12 +52,7 @@ impl Fleet {
     }
 
     fn actions(&self) -> Vec<Action> {
-        let input = PlannerInput {
-            group: &self.group,
-            sightings: &self.seen,
-            fleet: &Regions,
-            ..scene()
-        };
+        let input = PlannerInput { group: &self.group, sightings: &self.seen, fleet: &Regions, ..scene() };
         let facts = Facts::new(&input, &self.memory, NOW);
         let mut builder = PlanBuilder::new(&facts);
         plan(&mut builder);
@@ -113,11 +105,7 @@ fn a_bridge_that_is_away_is_replaced() {
     fleet.seen.get_mut(&BRIDGE).unwrap().verdict = down(AWAY_MS);
     assert_eq!(fleet.proposed(), Some(vec![OTHER]));
     fleet.change(OTHER, |info| info.primary_link_up = false);
-    assert_eq!(
-        fleet.proposed(),
-        Some(Vec::new()),
-        "the other one copies the primary itself"
-    );
+    assert_eq!(fleet.proposed(), Some(Vec::new()), "the other one copies the primary itself");
     fleet.change(OTHER, |info| info.primary = Some(BRIDGE));
     assert_eq!(fleet.proposed(), Some(vec![OTHER]), "it was cut off with the bridge");
 }
@@ -126,9 +114,7 @@ fn a_bridge_that_is_away_is_replaced() {
 #[test]
 fn a_bridge_is_not_replaced_by_one_that_was_away_as_well() {
     let mut fleet = Fleet::new(&[BRIDGE]);
-    fleet.seen.get_mut(&BRIDGE).unwrap().verdict = Verdict::Down {
-        since: NOW.minus(AWAY_MS),
-    };
+    fleet.seen.get_mut(&BRIDGE).unwrap().verdict = Verdict::Down { since: NOW.minus(AWAY_MS) };
     fleet.memory.back_at.insert(OTHER, Some(NOW.minus(AWAY_MS - 1)));
     assert_eq!(fleet.proposed(), None);
     fleet.memory.back_at.insert(OTHER, Some(NOW.minus(AWAY_MS)));
@@ -169,20 +155,11 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
     for (followed, next) in [(None, Some(Order::Hold)), (Some(BRIDGE), None)] {
         let mut fleet = Fleet::new(&[BRIDGE]);
         fleet.change(OTHER, |info| info.primary = followed);
-        let input = PlannerInput {
-            group: &fleet.group,
-            sightings: &fleet.seen,
-            fleet: &Regions,
-            ..scene()
-        };
+        let input = PlannerInput { group: &fleet.group, sightings: &fleet.seen, fleet: &Regions, ..scene() };
         let repair = Action::Order {
             address: OTHER,
             run_id: healthy_info("c", Role::Replica).run_id,
-            order: Order::ReplicaOf {
-                primary: PRIMARY,
-                host: None,
-                disconnect_clients: false,
-            },
+            order: Order::ReplicaOf { primary: PRIMARY, host: None, disconnect_clients: false },
         };
         let repaired = Action::Propose(Command::Repaired {
             group: fleet.group.id,
@@ -206,15 +183,9 @@ fn a_replica_waits_until_the_bridge_has_as_much() {
     fleet.change(OTHER, |info| info.replica_offset += 1);
     assert_eq!(fleet.order(), None, "the bridge has less");
     fleet.change(BRIDGE, |info| info.replica_offset += 1);
-    let follow = Order::ReplicaOf {
-        primary: BRIDGE,
-        host: None,
-        disconnect_clients: false,
-    };
+    let follow = Order::ReplicaOf { primary: BRIDGE, host: None, disconnect_clients: false };
     assert_eq!(fleet.order(), Some(follow));
-    fleet.change(OTHER, |info| {
-        (info.primary, info.primary_link_up) = (Some(BRIDGE), true)
-    });
+    fleet.change(OTHER, |info| (info.primary, info.primary_link_up) = (Some(BRIDGE), true));
     assert_eq!(fleet.order(), None);
 }
 
@@ -227,12 +198,7 @@ fn a_replica_stays_with_a_bridge_that_is_about_to_serve_it() {
         info.primary_link_down_ms = None;
     });
     let is_refused = |fleet: &Fleet| {
-        let input = PlannerInput {
-            group: &fleet.group,
-            sightings: &fleet.seen,
-            fleet: &Regions,
-            ..scene()
-        };
+        let input = PlannerInput { group: &fleet.group, sightings: &fleet.seen, fleet: &Regions, ..scene() };
         let mut wrong_since = BTreeMap::new();
         crate::planner::steps::repair::observe(&input, &BTreeMap::new(), &mut wrong_since, NOW);
         wrong_since.contains_key(&OTHER)
@@ -242,10 +208,7 @@ fn a_replica_stays_with_a_bridge_that_is_about_to_serve_it() {
     assert!(!is_refused(&fleet), "the bridge has returned as a master");
     fleet.change(BRIDGE, |info| {
         info.role = Role::Replica;
-        info.replicas = vec![cfgserver_model::ReplicaLine {
-            address: OTHER,
-            offset: 0,
-        }];
+        info.replicas = vec![cfgserver_model::ReplicaLine { address: OTHER, offset: 0 }];
     });
     assert!(!is_refused(&fleet), "the bridge rewrites its append-only file first");
 }

@@ -45,10 +45,7 @@ pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
 /// Whether the record of `holder` at this address is obsolete, and a replica of this group answers there. A primary never yields.
 fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bool {
     let is_own = holder.id == builder.group.id;
-    let host = holder
-        .hosts
-        .get(&address)
-        .filter(|_| builder.input.fleet.resolves_names());
+    let host = holder.hosts.get(&address).filter(|_| builder.input.fleet.resolves_names());
     if holder.canonical_address(address) == holder.primary || is_own && host.is_none() {
         return false;
     }
@@ -73,9 +70,7 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
 }
 
 fn is_our_replica(group: &Group, info: &InstanceInfo) -> bool {
-    let source = group
-        .canonicalize_info(info)
-        .map_or(info.primary, |named| named.primary);
+    let source = group.canonicalize_info(info).map_or(info.primary, |named| named.primary);
     let is_in_sync = streams_current_history(group, info);
     info.role == Role::Replica && (source == Some(group.primary) || is_in_sync)
 }

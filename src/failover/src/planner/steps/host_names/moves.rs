@@ -64,24 +64,16 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if !builder.input.fleet.has_level(NAMES_LEVEL) {
         return readdress(builder, &moves);
     }
-    let mut vacated: Vec<Address> = moves
-        .keys()
-        .copied()
-        .filter(|from| !is_claimed(&moves, *from))
-        .collect();
+    let mut vacated: Vec<Address> = moves.keys().copied().filter(|from| !is_claimed(&moves, *from)).collect();
     let mut groups = BTreeMap::from([(group.id, relocation(group, moves))]);
     for (holder, address, lookup) in yielded {
         // Move a member of another group only in an address swap. Its own group has to check any other move.
         let is_its = |to: &Address| to.port == address.port && lookup.is_some_and(|lookup| lookup.leads_to(*to));
         let swap = vacated.iter().position(is_its).filter(|_| holder.id != group.id);
-        let theirs = groups
-            .entry(holder.id)
-            .or_insert_with(|| relocation(holder, AddressMoves::new()));
+        let theirs = groups.entry(holder.id).or_insert_with(|| relocation(holder, AddressMoves::new()));
         theirs.moves.entry(address).or_insert(swap.map(|at| vacated.remove(at)));
     }
-    builder.propose(Command::Relocate {
-        groups: groups.into_values().collect(),
-    });
+    builder.propose(Command::Relocate { groups: groups.into_values().collect() });
 }
 
 pub(crate) fn relocation(group: &Group, moves: AddressMoves) -> Relocation {
@@ -116,10 +108,7 @@ fn destination<'a>(
 fn is_unrelated_primary(builder: &PlanBuilder<'_>, member: &Member, info: &InstanceInfo, dir: &DataDir) -> bool {
     let group = builder.group;
     // Distrust the DNS answer only for a limited time, so that the group does not stay without a primary.
-    let lost_ms = group
-        .outage
-        .as_ref()
-        .map_or(0, |outage| builder.now.since(builder.instant_of(outage.since)));
+    let lost_ms = group.outage.as_ref().map_or(0, |outage| builder.now.since(builder.instant_of(outage.since)));
     let may_be_stale = !group.unproven && lost_ms < PlannerState::replica_wait_ms(group);
     let has_other_data =
         info.keys > 0 && !History::of(group, member, info).is_known() && has_foreign_files(group, member, info, dir);
@@ -166,11 +155,7 @@ fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, info: &I
         Some(AddressHolder::Outsider(membership)) => {
             let former = membership.left.get(&to);
             let is_gone = former.is_some_and(|former| former.run_id.as_ref() != Some(&info.run_id));
-            return if is_gone {
-                AddressClaim::Free
-            } else {
-                AddressClaim::Refused
-            };
+            return if is_gone { AddressClaim::Free } else { AddressClaim::Refused };
         }
     };
     let host = holder.hosts.get(&to);
@@ -201,10 +186,7 @@ fn readdress(builder: &mut PlanBuilder<'_>, moves: &AddressMoves) {
             group.hosts.contains_key(to) || group.members.contains_key(to) && [*from, *to].contains(&group.primary);
         !is_own && builder.input.fleet.address(group.id, *to).is_none()
     };
-    let first = moves
-        .iter()
-        .filter_map(|(from, to)| Some((*from, (*to)?)))
-        .find(is_free);
+    let first = moves.iter().filter_map(|(from, to)| Some((*from, (*to)?))).find(is_free);
     if let Some((from, to)) = first.filter(|_| group.failover.is_none()) {
         let (group, on) = builder.target();
         builder.propose(Command::Readdress { group, on, from, to });

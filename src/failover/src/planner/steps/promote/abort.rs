@@ -14,18 +14,8 @@ pub(crate) fn abort(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: F
     let (group, on) = builder.target();
     let epoch = failover.epoch;
     builder.propose(if is_coordinated(failover) {
-        Command::UndoFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        }
+        Command::UndoFailover { group, on, epoch, fault }
     } else {
-        Command::AbortFailover {
-            group,
-            on,
-            epoch,
-            fault,
-        }
+        Command::AbortFailover { group, on, epoch, fault }
     });
 }

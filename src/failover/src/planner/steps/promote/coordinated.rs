@@ -58,11 +58,7 @@ pub(crate) fn gate(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: 
     let promoted = promoted_before(builder, failover, attempt);
     let promoted_by_this_failover = promoted && may_be_promoted_by_this_failover(builder, failover, attempt);
     let (info, facts_at, reading) = match builder.link(primary, &run_id) {
-        OrderLinkStatus::Ready {
-            info,
-            facts_at,
-            reading,
-        } => (info, facts_at, reading),
+        OrderLinkStatus::Ready { info, facts_at, reading } => (info, facts_at, reading),
         // The candidate was promoted only after the old primary stepped down, so the old primary is no longer needed.
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess if promoted_by_this_failover => {
             return PromotionGate::Open;
@@ -151,9 +147,7 @@ pub(crate) fn expire(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt
 /// from when this leader first saw the stage.
 fn deadline(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) -> Instant {
     let paused = builder.state.paused.as_ref();
-    let since = paused
-        .and_then(|paused| paused.since)
-        .filter(|since| *since >= attempt.entered_at);
+    let since = paused.and_then(|paused| paused.since).filter(|since| *since >= attempt.entered_at);
     let deadline = match since {
         Some(since) => since.plus(STEP_DOWN_MS),
         // A lagging candidate gets extra time to catch up before writes are paused.
@@ -278,10 +272,7 @@ fn behind(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAtte
     let mut most = 0;
     for (candidate, _) in failover.candidates() {
         let candidate = read_in_stage(builder, candidate, attempt)?;
-        most = primary
-            .primary_offset
-            .saturating_sub(candidate.replica_offset)
-            .max(most);
+        most = primary.primary_offset.saturating_sub(candidate.replica_offset).max(most);
     }
     Some(most)
 }
@@ -368,11 +359,7 @@ fn order_own_failover(
         let why: Arc<str> = format!("{why}, and has no FAILOVER").into();
         return PromotionGate::Abort(why);
     }
-    let order = Order::Yield {
-        to: failover.candidate,
-        host: announced_name(builder, failover),
-        ms: PAUSE_MS,
-    };
+    let order = Order::Yield { to: failover.candidate, host: announced_name(builder, failover), ms: PAUSE_MS };
     builder.order(failover.old_primary, run_id, order);
     PromotionGate::Wait
 }

@@ -134,11 +134,7 @@ pub(crate) fn pause(
     let is_pause = |order: &Order| matches!(order, Order::Pause { .. });
     let last = builder.last_order(primary, attempt.entered_at, is_pause);
     let info = match builder.link(primary, run_id) {
-        OrderLinkStatus::Ready {
-            info,
-            facts_at,
-            reading,
-        } if info.role == Role::Replica => {
+        OrderLinkStatus::Ready { info, facts_at, reading } if info.role == Role::Replica => {
             if facts_at >= attempt.entered_at {
                 return WritePauseStatus::NoPrimary;
             }
@@ -252,11 +248,7 @@ pub(crate) fn candidates_caught_up(
 /// Reads the first INFO of the candidates while the pause is being ordered.
 pub(crate) fn prefetch_candidate_info(builder: &mut PlanBuilder<'_>, failover: &Failover, attempt: &FailoverAttempt) {
     for (candidate, run_id) in failover.candidates() {
-        if let OrderLinkStatus::Ready {
-            facts_at,
-            reading: false,
-            ..
-        } = builder.link(candidate, run_id)
+        if let OrderLinkStatus::Ready { facts_at, reading: false, .. } = builder.link(candidate, run_id)
             && facts_at < attempt.entered_at
         {
             builder.act(Action::ReadInfo(candidate));

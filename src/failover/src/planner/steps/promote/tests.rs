@@ -51,18 +51,9 @@ impl Scene {
             promote_sent: false,
             sent_before: false,
         });
-        let mut case = Self {
-            group,
-            sightings: BTreeMap::new(),
-            tally: Tally::default(),
-            memory,
-        };
-        case.memory.paused = Some(PausedPrimary {
-            address: PRIMARY,
-            run_id: RunId::new("a"),
-            since: Some(NOW),
-            offset: Some(200),
-        });
+        let mut case = Self { group, sightings: BTreeMap::new(), tally: Tally::default(), memory };
+        case.memory.paused =
+            Some(PausedPrimary { address: PRIMARY, run_id: RunId::new("a"), since: Some(NOW), offset: Some(200) });
         let primary = healthy_info("a", Role::Primary);
         case.answer(PRIMARY, "a", Order::Pause { ms: PAUSE_MS }, primary.clone());
         case.sees(PRIMARY, Verdict::Up, primary);
@@ -85,23 +76,14 @@ impl Scene {
         let info = Arc::new(info);
         let run_id = RunId::new(run_id);
         assert_eq!(info.run_id, run_id);
-        let answered = SentOrder {
-            run_id: run_id.clone(),
-            order,
-            at: NOW,
-            epoch: Some(1),
-            answer: Some(Ok(Some(info.clone()))),
-        };
+        let answered =
+            SentOrder { run_id: run_id.clone(), order, at: NOW, epoch: Some(1), answer: Some(Ok(Some(info.clone()))) };
         self.memory.orders.insert(address, answered);
         self.link(address, info, NOW);
     }
 
     pub(crate) fn link(&mut self, address: Address, info: Arc<InstanceInfo>, facts_at: Instant) {
-        let open = OrderLinkState::Open {
-            info,
-            facts_at,
-            reading: false,
-        };
+        let open = OrderLinkState::Open { info, facts_at, reading: false };
         self.memory.links.insert(address, open);
     }
 
@@ -195,10 +177,7 @@ fn the_candidate_gets_time_for_the_last_writes_of_a_paused_primary_that_goes_dow
     case.candidate_has(200, NOW);
     assert!(case.promotes());
     case.candidate_has(199, NOW);
-    let refused = OrderLinkState::Failed {
-        at: NOW,
-        fault: OrderLinkError::Refused,
-    };
+    let refused = OrderLinkState::Failed { at: NOW, fault: OrderLinkError::Refused };
     case.memory.links.insert(PRIMARY, refused);
     assert!(case.promotes(), "the candidate can get no more data");
 }
@@ -223,11 +202,7 @@ fn an_operators_failover_fences_a_primary_that_is_not_agreed_to_be_down() {
     assert_eq!(case.orders_at(at_once), [Order::Promote], "the outage is agreed");
     case.primary_is_down(1);
     case.group.failover.as_mut().unwrap().kind = FailoverKind::Automatic;
-    assert_eq!(
-        case.orders_at(at_once),
-        [Order::Promote],
-        "an automatic failover begins with an agreed outage"
-    );
+    assert_eq!(case.orders_at(at_once), [Order::Promote], "an automatic failover begins with an agreed outage");
 }
 
 #[test]
@@ -287,10 +262,7 @@ fn a_candidate_that_lost_its_data_just_before_its_promotion_is_given_up() {
         given_up(&proposed(3, "new", Some("of nothing")), "lost its data"),
         "clients had written to the empty primary"
     );
-    assert!(
-        given_up(&proposed(1, "their-data", None), "copied other data"),
-        "data of another group"
-    );
+    assert!(given_up(&proposed(1, "their-data", None), "copied other data"), "data of another group");
     let complete = |command: &Command| matches!(command, Command::CompletePromotion { .. });
     assert!(complete(&proposed(0, "data", None)), "its keys were deleted");
     assert!(complete(&proposed(1, "data", None)));
@@ -328,11 +300,7 @@ fn an_operators_failover_reads_the_role_of_the_primary_on_its_order_connection()
     assert_eq!(case.orders_at(at_once), [], "it may have been promoted since");
     assert!(case.plan().contains(&Action::ReadInfo(PRIMARY)));
     case.link(PRIMARY, Arc::new(healthy_info("a", Role::Replica)), NOW);
-    assert_eq!(
-        case.orders_at(at_once),
-        [Order::Promote],
-        "a replica has no writes to pause"
-    );
+    assert_eq!(case.orders_at(at_once), [Order::Promote], "a replica has no writes to pause");
 }
 
 /// The primary may have been down a second ago, and be up again.
@@ -349,11 +317,7 @@ fn an_old_refused_connection_does_not_prevent_fencing() {
     };
     let before = refused_at(Instant(NOW.0 - 700));
     assert_eq!(before, [Action::OpenLink(PRIMARY)], "the connection is tried again");
-    let promote = Action::Order {
-        address: CANDIDATE,
-        run_id: RunId::new("b"),
-        order: Order::Promote,
-    };
+    let promote = Action::Order { address: CANDIDATE, run_id: RunId::new("b"), order: Order::Promote };
     assert!(refused_at(NOW).contains(&promote), "refused just now");
 }
 
@@ -372,8 +336,7 @@ fn a_candidate_with_an_outstanding_order_is_not_promoted_yet() {
     };
     case.memory.orders.insert(CANDIDATE, unpause);
     assert_eq!(case.plan(), []);
-    case.memory
-        .on_order_reply(CANDIDATE, Ok(Some(healthy_info("b", Role::Replica))), NOW.plus(5));
+    case.memory.on_order_reply(CANDIDATE, Ok(Some(healthy_info("b", Role::Replica))), NOW.plus(5));
     // The primary does not reply, and the time to wait for it is over.
     case.candidate_has(200, NOW.plus(1_100));
     assert!(case.promotes_at(NOW.plus(1_200)));

@@ -91,11 +91,7 @@ fn second(
         LastOrderStatus::None => {}
     }
     let (info, facts_at, reading) = match builder.link(twin.address, &twin.run_id) {
-        OrderLinkStatus::Ready {
-            info,
-            facts_at,
-            reading,
-        } => (info, facts_at, reading),
+        OrderLinkStatus::Ready { info, facts_at, reading } => (info, facts_at, reading),
         OrderLinkStatus::OtherProcess => return TwinStatus::Lost("restarted".into()),
         OrderLinkStatus::Refused => return TwinStatus::Lost("connection refused".into()),
         OrderLinkStatus::NotYet => return TwinStatus::Wait,

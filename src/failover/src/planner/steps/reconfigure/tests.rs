@@ -13,14 +13,8 @@ use crate::planner::state::{FailoverAttempt, OrderLinkState, PlannerState, SentO
 use crate::planner::testing::scene;
 
 const NOW: Instant = Instant(1_000_000);
-const ATTEMPT: FailoverAttempt = FailoverAttempt {
-    epoch: 1,
-    promoting: false,
-    entered_at: NOW,
-    mine: true,
-    promote_sent: true,
-    sent_before: true,
-};
+const ATTEMPT: FailoverAttempt =
+    FailoverAttempt { epoch: 1, promoting: false, entered_at: NOW, mine: true, promote_sent: true, sent_before: true };
 
 /// The replicas that get the order to follow, one at a time, `waited` after the order to the first of two ended like
 /// this.
@@ -37,11 +31,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
     let mut memory = PlannerState::new(NOW);
     let mut sightings = BTreeMap::new();
     for (address, run_id) in [(primary, "a"), (first, "b"), (second, "c")] {
-        let role = if address == primary {
-            Role::Primary
-        } else {
-            Role::Replica
-        };
+        let role = if address == primary { Role::Primary } else { Role::Replica };
         let mut info = healthy_info(run_id, role);
         info.primary = (address != primary).then_some(old_primary);
         let info = Arc::new(info);
@@ -52,11 +42,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
             last_info_at: Some(NOW),
             ..Sighting::default()
         };
-        let open = OrderLinkState::Open {
-            info,
-            facts_at: NOW,
-            reading: false,
-        };
+        let open = OrderLinkState::Open { info, facts_at: NOW, reading: false };
         group.members.insert(address, member(run_id));
         sightings.insert(address, sighting);
         memory.links.insert(address, open);
@@ -72,30 +58,20 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         old_run_id: None,
         opened_at: Timestamp(0),
         twin: None,
-        stage: FailoverStage::Reconfigure {
-            steps: [(first, ReconfStep::Waiting), (second, second_is)].into(),
-        },
+        stage: FailoverStage::Reconfigure { steps: [(first, ReconfStep::Waiting), (second, second_is)].into() },
         check: Default::default(),
         gap_ms: None,
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
         run_id: cfgserver_model::RunId::new("a"),
-        order: Order::ReplicaOf {
-            host: None,
-            primary,
-            disconnect_clients: false,
-        },
+        order: Order::ReplicaOf { host: None, primary, disconnect_clients: false },
         at: NOW,
         epoch: Some(1),
         answer: Some(Err(fault)),
     };
     memory.orders.insert(first, order);
-    let input = PlannerInput {
-        group: &group,
-        sightings: &sightings,
-        ..scene()
-    };
+    let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
     let actions = planner::plan(&input, &memory, NOW.plus(waited)).actions;
     let ordered = actions.into_iter().filter_map(|action| match action {
         Action::Order { address, .. } => Some(address),
@@ -113,14 +89,8 @@ fn a_replica_whose_reply_was_lost_keeps_its_slot() {
 /// The first replica was out of reach for a while, and the second one got the slot.
 #[test]
 fn a_replica_whose_reply_was_lost_gets_no_order_while_another_has_its_slot() {
-    assert_eq!(
-        ordered_beside(ReconfStep::InProgress, OrderFailure::Unknown, RETRY_MS),
-        []
-    );
-    assert_eq!(
-        ordered_beside(ReconfStep::Done, OrderFailure::Unknown, RETRY_MS),
-        [ADDRESSES[1]]
-    );
+    assert_eq!(ordered_beside(ReconfStep::InProgress, OrderFailure::Unknown, RETRY_MS), []);
+    assert_eq!(ordered_beside(ReconfStep::Done, OrderFailure::Unknown, RETRY_MS), [ADDRESSES[1]]);
 }
 
 #[test]
@@ -146,33 +116,19 @@ fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited
     let sightings = BTreeMap::from([
         (primary, with("a", (Role::Primary, "8.2.3", None))),
         (ADDRESSES[1], with("b", (Role::Replica, "8.2.3", Some(primary)))),
-        (
-            replica.address,
-            with("c", (Role::Replica, replica.version, Some(replica.follows))),
-        ),
+        (replica.address, with("c", (Role::Replica, replica.version, Some(replica.follows)))),
     ]);
     let mut memory = PlannerState::new(NOW);
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
         run_id: cfgserver_model::RunId::new("a"),
-        order: Order::ReplicaOf {
-            host: None,
-            primary,
-            disconnect_clients: false,
-        },
+        order: Order::ReplicaOf { host: None, primary, disconnect_clients: false },
         at: NOW,
         epoch: Some(1),
         answer: None,
     };
-    memory
-        .orders
-        .extend(replica.is_ordered.then_some((replica.address, order)));
-    let input = PlannerInput {
-        group,
-        sightings: &sightings,
-        fleet: elsewhere,
-        ..scene()
-    };
+    memory.orders.extend(replica.is_ordered.then_some((replica.address, order)));
+    let input = PlannerInput { group, sightings: &sightings, fleet: elsewhere, ..scene() };
     let facts = Facts::new(&input, &memory, NOW.plus(waited));
     let builder = PlanBuilder::new(&facts);
     next_step(&builder, replica.address, ReconfStep::InProgress)
@@ -194,20 +150,10 @@ fn a_replica_that_needs_its_upgrade_does_not_keep_the_failover_open() {
     let mut group = group();
     group.members.insert(replica, member("c"));
     let step = |version, waited| {
-        let replica = Seen {
-            address: replica,
-            version,
-            follows: primary,
-            is_linked: false,
-            is_ordered: false,
-        };
+        let replica = Seen { address: replica, version, follows: primary, is_linked: false, is_ordered: false };
         step_of(&group, &State::default(), replica, waited)
     };
-    assert_eq!(
-        step("7.0.15", TOO_OLD_MS - 1),
-        ReconfStep::InProgress,
-        "what it lacks may be in the backlog"
-    );
+    assert_eq!(step("7.0.15", TOO_OLD_MS - 1), ReconfStep::InProgress, "what it lacks may be in the backlog");
     assert_eq!(step("7.0.15", TOO_OLD_MS), ReconfStep::GivenUp);
     assert_eq!(step("8.2.3", TOO_OLD_MS), ReconfStep::InProgress);
 }
@@ -228,13 +174,7 @@ fn step_behind_bridge(is_linked: bool, is_ordered: bool, waited: DurationMs) -> 
     group.members.insert(bridge, member("b"));
     group.members.insert(replica, member("c"));
     group.bridges.insert(bridge);
-    let replica = Seen {
-        address: replica,
-        version: "8.2.3",
-        follows: bridge,
-        is_linked,
-        is_ordered,
-    };
+    let replica = Seen { address: replica, version: "8.2.3", follows: bridge, is_linked, is_ordered };
     step_of(&group, &Regions, replica, waited)
 }
 
@@ -270,11 +210,7 @@ fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
         let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(ATTEMPT);
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
         let facts = Facts::new(&input, &memory, NOW.plus(waited));
         let builder = PlanBuilder::new(&facts);
         next_step(&builder, former, ReconfStep::Waiting)

@@ -11,14 +11,8 @@ const NOW: Instant = Instant(1_000_000);
 
 /// Asks with what a node has of a group.
 fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
-    let sightings = seen
-        .iter()
-        .map(|(address, info)| (*address, up_sighting(InstanceInfo::clone(info), NOW)));
-    let input = PlannerInput {
-        group,
-        sightings: &sightings.collect(),
-        ..scene()
-    };
+    let sightings = seen.iter().map(|(address, info)| (*address, up_sighting(InstanceInfo::clone(info), NOW)));
+    let input = PlannerInput { group, sightings: &sightings.collect(), ..scene() };
     let mut memory = PlannerState::new(NOW);
     memory.observe(&input, NOW);
     ask(&PlanBuilder::new(&Facts::new(&input, &memory, NOW)))
@@ -30,9 +24,7 @@ fn has_kept_data(member: &Member, change: impl FnOnce(&mut InstanceInfo)) -> boo
     (info.lineage.as_mut().unwrap().replid, info.aof) = ("fresh".into(), AofState::InUse);
     (info.replica_offset, info.primary_link_up, info.primary_link_down_ms) = (1, false, None);
     change(&mut info);
-    planning(&group(), &[], |builder| {
-        classified(builder, ADDRESSES[1], member, &info).origin != Origin::Unknown
-    })
+    planning(&group(), &[], |builder| classified(builder, ADDRESSES[1], member, &info).origin != Origin::Unknown)
 }
 
 #[test]
@@ -40,35 +32,18 @@ fn a_member_keeps_its_data_over_a_restart_until_it_copies_an_unrelated_server() 
     let kept = |change: fn(&mut InstanceInfo)| has_kept_data(&member("b"), change);
     assert!(kept(|_| {}));
     assert!(kept(|info| info.keys = 0), "its queue is empty");
-    assert!(
-        kept(|info| info.sync_in_progress = true),
-        "it has not received the copy yet"
-    );
-    assert!(
-        kept(|info| info.role = Role::Primary),
-        "its configuration has no replicaof"
-    );
-    assert!(
-        kept(|info| info.primary = "192.168.0.9:6379".parse().ok()),
-        "its replicaof is outdated"
-    );
-    assert!(
-        kept(|info| info.primary_link_down_ms = Some(0)),
-        "it has copied a process of the primary"
-    );
+    assert!(kept(|info| info.sync_in_progress = true), "it has not received the copy yet");
+    assert!(kept(|info| info.role = Role::Primary), "its configuration has no replicaof");
+    assert!(kept(|info| info.primary = "192.168.0.9:6379".parse().ok()), "its replicaof is outdated");
+    assert!(kept(|info| info.primary_link_down_ms = Some(0)), "it has copied a process of the primary");
     assert!(!kept(|info| info.aof = AofState::Created), "clients wrote all its keys");
-    assert!(!kept(
-        |info| (info.primary, info.primary_link_down_ms) = ("192.168.0.9:6379".parse().ok(), Some(0))
-    ));
+    assert!(!kept(|info| (info.primary, info.primary_link_down_ms) = ("192.168.0.9:6379".parse().ok(), Some(0))));
 }
 
 /// A stranger had the address of the primary for a while, and the replicas copied it.
 #[test]
 fn the_append_only_file_of_one_in_quarantine_may_have_any_data() {
-    let quarantined = Member {
-        quarantine: Some("its data belongs to group 'other'".into()),
-        ..member("b")
-    };
+    let quarantined = Member { quarantine: Some("its data belongs to group 'other'".into()), ..member("b") };
     assert!(!has_kept_data(&quarantined, |_| {}));
 }
 
@@ -87,41 +62,26 @@ fn a_primary_that_is_down_for_its_role_alone_is_recorded() {
             last_info_at: Some(NOW),
             ..Sighting::default()
         };
-        let input = PlannerInput {
-            group: &group,
-            sightings: &BTreeMap::from([(ADDRESSES[0], seen)]),
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &BTreeMap::from([(ADDRESSES[0], seen)]), ..scene() };
         let mut memory = PlannerState::new(NOW);
         memory.observe(&input, NOW);
         let changes = changed_members(&mut PlanBuilder::new(&Facts::new(&input, &memory, NOW)));
         changes.get(&ADDRESSES[0]).and_then(|member| member.run_id.clone())
     };
     assert_eq!(learns(LinkState::Connected), Some(RunId::new("restarted")));
-    assert_eq!(
-        learns(LinkState::Disconnected),
-        None,
-        "without a connection the process may be gone"
-    );
+    assert_eq!(learns(LinkState::Disconnected), None, "without a connection the process may be gone");
 }
 
 /// The primary was quarantined while the identity was strict, and must not stay quarantined for ever.
 #[test]
 fn a_primary_restarted_as_a_replica_is_recorded_without_its_former_quarantine() {
-    let quarantined = Member {
-        quarantine: Some("unknown run id".into()),
-        ..member("a")
-    };
+    let quarantined = Member { quarantine: Some("unknown run id".into()), ..member("a") };
     let mut restarted = healthy_info("restarted", Role::Replica);
     restarted.primary_link_up = false;
     let updated = planning(&group(), &[], |builder| {
         primary_by_info(builder, &classified(builder, ADDRESSES[0], &quarantined, &restarted))
     });
-    let expected = Member {
-        run_id: Some(RunId::new("restarted")),
-        old: Some(StaleReason::Restarted),
-        ..member("a")
-    };
+    let expected = Member { run_id: Some(RunId::new("restarted")), old: Some(StaleReason::Restarted), ..member("a") };
     assert_eq!(updated, Some(expected));
 }
 
@@ -168,19 +128,12 @@ impl crate::planner::FleetLookup for Forgotten {
 fn an_instance_that_left_is_not_discovered_from_an_older_info() {
     let group = group();
     let mut primary = healthy_info("a", Role::Primary);
-    primary.replicas = vec![ReplicaLine {
-        address: ADDRESSES[1],
-        offset: 100,
-    }];
+    primary.replicas = vec![ReplicaLine { address: ADDRESSES[1], offset: 100 }];
     let seen_at = |at| BTreeMap::from([(ADDRESSES[0], up_sighting(primary.clone(), at))]);
     let mut memory = PlannerState::new(NOW);
     let mut discovers = |is_forgotten, read_at: Instant, now| {
-        let input = PlannerInput {
-            group: &group,
-            sightings: &seen_at(read_at),
-            fleet: &Forgotten(is_forgotten),
-            ..scene()
-        };
+        let input =
+            PlannerInput { group: &group, sightings: &seen_at(read_at), fleet: &Forgotten(is_forgotten), ..scene() };
         memory.observe(&input, now);
         let mut changes = BTreeMap::new();
         discover(&mut PlanBuilder::new(&Facts::new(&input, &memory, now)), &mut changes);
@@ -198,18 +151,11 @@ fn an_instance_that_left_is_not_discovered_from_an_older_info() {
 /// looks like an instance that somebody has promoted, and would be left alone.
 #[test]
 fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
-    let known = Member {
-        synced: false,
-        ..member("b")
-    };
+    let known = Member { synced: false, ..member("b") };
     let mut restarted = healthy_info("b, restarted", Role::Primary);
     let recorded = |known: &Member, info: &InstanceInfo| {
         let (group, sightings) = (group(), BTreeMap::new());
-        let input = PlannerInput {
-            group: &group,
-            sightings: &sightings,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, sightings: &sightings, ..scene() };
         let memory = PlannerState::new(NOW);
         let facts = Facts::new(&input, &memory, NOW);
         member_by_info(&facts, &classified(&facts, ADDRESSES[1], known, info)).unwrap()
@@ -226,10 +172,7 @@ fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
 #[test]
 fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
     let mut known = group();
-    let before = Member {
-        synced: false,
-        ..member("b")
-    };
+    let before = Member { synced: false, ..member("b") };
     known.members.insert(ADDRESSES[1], before);
     let recorded = |run_id| {
         let primary = healthy_info(run_id, Role::Primary);
@@ -251,10 +194,7 @@ fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
 fn a_failover_waits_only_for_the_record_of_a_new_copy() {
     let is_proposed = |was_synced, replica: InstanceInfo| {
         let mut known = group();
-        let before = Member {
-            synced: was_synced,
-            ..member("b")
-        };
+        let before = Member { synced: was_synced, ..member("b") };
         known.members.insert(ADDRESSES[1], before);
         planning(&known, &[(ADDRESSES[1], &replica)], |builder| {
             let facts = Facts::new(builder.input, builder.state, NOW);
@@ -267,10 +207,7 @@ fn a_failover_waits_only_for_the_record_of_a_new_copy() {
     assert!(is_proposed(false, copy("b")));
     assert!(is_proposed(true, copy("b, restarted")), "it may have the most data");
     assert!(!is_proposed(true, copy("b")));
-    let emptied = InstanceInfo {
-        keys: 0,
-        ..copy("b, restarted")
-    };
+    let emptied = InstanceInfo { keys: 0, ..copy("b, restarted") };
     assert!(!is_proposed(true, emptied));
 }
 
@@ -279,10 +216,7 @@ fn a_failover_waits_only_for_the_record_of_a_new_copy() {
 fn a_listed_replica_that_is_silent_is_not_discovered() {
     let group = group();
     let mut primary = healthy_info("a", Role::Primary);
-    primary.replicas = vec![ReplicaLine {
-        address: ADDRESSES[1],
-        offset: 100,
-    }];
+    primary.replicas = vec![ReplicaLine { address: ADDRESSES[1], offset: 100 }];
     let discovers = |primary: &InstanceInfo| {
         planning(&group, &[(ADDRESSES[0], primary)], |builder| {
             let mut changes = BTreeMap::new();
@@ -314,16 +248,9 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
     (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
     let is_marked = |unproven, before| {
         let mut group = Group { unproven, ..group() };
-        let known = Member {
-            promoted: before,
-            ..member("b")
-        };
+        let known = Member { promoted: before, ..member("b") };
         group.members.insert(ADDRESSES[1], known.clone());
-        let input = PlannerInput {
-            group: &group,
-            fleet: &Regions,
-            ..scene()
-        };
+        let input = PlannerInput { group: &group, fleet: &Regions, ..scene() };
         is_promoted(&input, ADDRESSES[1], &known, &promoted)
     };
     assert!(!is_marked(true, false));
@@ -338,10 +265,7 @@ fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
     found.lineage.as_mut().unwrap().replid = "theirs".into();
     (found.keys, found.loaded) = (10, LoadedKeys::Snapshot(0));
     let recorded = |found: &InstanceInfo| {
-        let mut group = Group {
-            unproven: true,
-            ..group()
-        };
+        let mut group = Group { unproven: true, ..group() };
         group.members.insert(ADDRESSES[1], Member::default());
         let seen = healthy_info("a", Role::Primary);
         planning(&group, &[(ADDRESSES[0], &seen), (ADDRESSES[1], found)], |builder| {

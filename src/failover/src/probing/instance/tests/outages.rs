@@ -46,13 +46,7 @@ impl Scene {
         let mut bench = Bench::new(port, group(settings));
         bench.follow(|context| (context.levels.primary, context.levels.replicas) = (level, level));
         bench.run(healthy_ms, well(port));
-        Self {
-            bench,
-            port,
-            open: [true, false],
-            unanswered: Vec::new(),
-            acknowledged_at: [None; 2],
-        }
+        Self { bench, port, open: [true, false], unanswered: Vec::new(), acknowledged_at: [None; 2] }
     }
 
     /// Returns after how many milliseconds the instance is first Down, if that happens within `limit_ms`.
@@ -130,8 +124,7 @@ impl Scene {
     fn end(&mut self, slot: ConnectionSlot, kind: ConnectionFailureKind) {
         self.close(slot);
         let text = "lost".to_owned();
-        self.bench
-            .handle(ProbeEvent::Ended(slot, ConnectionFailure { kind, text }));
+        self.bench.handle(ProbeEvent::Ended(slot, ConnectionFailure { kind, text }));
     }
 }
 

@@ -14,21 +14,12 @@ fn open() -> AccessConfig {
 }
 
 fn with_password(password: &str) -> AccessConfig {
-    AccessConfig {
-        requires_auth: true,
-        password: Some(Password::from(password.to_owned())),
-        ..open()
-    }
+    AccessConfig { requires_auth: true, password: Some(Password::from(password.to_owned())), ..open() }
 }
 
 fn with_users(access: AccessConfig, users: &[(&str, &str)]) -> AccessConfig {
-    let users = users
-        .iter()
-        .map(|(name, rules)| ((*name).to_owned(), (*rules).to_owned()));
-    AccessConfig {
-        users: Some(users.collect()),
-        ..access
-    }
+    let users = users.iter().map(|(name, rules)| ((*name).to_owned(), (*rules).to_owned()));
+    AccessConfig { users: Some(users.collect()), ..access }
 }
 
 fn lacks(primary: &AccessConfig, newcomer: &AccessConfig) -> Vec<String> {
@@ -44,23 +35,13 @@ fn fault(group: &Group, primary: &AccessConfig, newcomer: &AccessConfig) -> Stri
 fn an_instance_gets_the_password_of_its_group_unless_it_lets_everybody_in() {
     let closed = with_password("secret");
     let both = ["CONFIG SET masterauth secret", "CONFIG SET requirepass secret"];
-    assert_eq!(
-        lacks(&closed, &with_password("another")),
-        both,
-        "the nodes log in as another user"
-    );
-    for primary in [
-        &closed,
-        &with_users(closed.clone(), &[("default", "off"), ("web", "on #ab")]),
-    ] {
+    assert_eq!(lacks(&closed, &with_password("another")), both, "the nodes log in as another user");
+    for primary in [&closed, &with_users(closed.clone(), &[("default", "off"), ("web", "on #ab")])] {
         assert!(fault(&group(), primary, &open()).contains("it requires no authentication"));
     }
     let none: [&str; 0] = [];
     assert_eq!(lacks(&open(), &open()), none);
-    let joined = AccessConfig {
-        replica_password: closed.password.clone(),
-        ..closed.clone()
-    };
+    let joined = AccessConfig { replica_password: closed.password.clone(), ..closed.clone() };
     assert_eq!(lacks(&closed, &joined), none);
     assert!(fault(&group(), &open(), &closed).contains("CONFIG SET requirepass \"\""));
 }
@@ -87,33 +68,17 @@ fn users_come_with_all_their_rules_and_the_default_user_last() {
             replica_password: Some(Password::from("key".to_owned())),
             ..open()
         },
-        &[
-            ("default", "off ~* &* +@all"),
-            ("web", "on #ab ~web:* +@read"),
-            ("same", all),
-        ],
+        &[("default", "off ~* &* +@all"), ("web", "on #ab ~web:* +@read"), ("same", all)],
     );
-    let newcomer = with_users(
-        with_password("another"),
-        &[("default", all), ("same", "on nopass ~* &* +@all")],
-    );
-    let expected = [
-        "ACL SETUSER web reset on #ab ~web:* +@read &*",
-        "ACL SETUSER default reset off ~* &* +@all",
-    ];
+    let newcomer = with_users(with_password("another"), &[("default", all), ("same", "on nopass ~* &* +@all")]);
+    let expected = ["ACL SETUSER web reset on #ab ~web:* +@read &*", "ACL SETUSER default reset off ~* &* +@all"];
     let requests = admission(&group(), &primary, &newcomer).unwrap().requests;
-    assert_eq!(
-        requests.iter().map(|words| words.join(" ")).collect::<Vec<_>>(),
-        expected
-    );
+    assert_eq!(requests.iter().map(|words| words.join(" ")).collect::<Vec<_>>(), expected);
 }
 
 #[test]
 fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
-    let unread = AccessConfig {
-        requires_auth: true,
-        ..AccessConfig::default()
-    };
+    let unread = AccessConfig { requires_auth: true, ..AccessConfig::default() };
     let mut watched = group();
     watched.config.auth_user = "watcher".to_owned();
     assert!(
@@ -127,10 +92,7 @@ fn an_instance_does_not_join_without_what_the_nodes_cannot_read_or_set() {
     };
     assert!(fault(&watched, &hardened, &open()).contains("requires no authentication"));
     assert!(admission(&watched, &hardened, &hardened).is_ok());
-    let refusing = AccessConfig {
-        refuses_settings: Some("NOPERM this user".to_owned()),
-        ..with_password("another")
-    };
+    let refusing = AccessConfig { refuses_settings: Some("NOPERM this user".to_owned()), ..with_password("another") };
     assert!(fault(&watched, &with_password("secret"), &refusing).contains("NOPERM this user: grant"));
     // cfgserver logs in as the default user, so both instances are known to accept this password.
     let mut logged_in = group();
@@ -145,30 +107,17 @@ fn instances_of_a_new_group_have_one_password() {
     assert!(!differs(&closed, &closed) && !differs(&open(), &open()));
     assert!(differs(&open(), &closed) && differs(&closed, &open()));
     assert!(closed.has_password_of(&closed) && !with_password("other").has_password_of(&closed));
-    let unread = AccessConfig {
-        requires_auth: true,
-        ..AccessConfig::default()
-    };
-    assert!(
-        !differs(&unread, &closed) && unread.has_password_of(&closed),
-        "the nodes log in at both"
-    );
+    let unread = AccessConfig { requires_auth: true, ..AccessConfig::default() };
+    assert!(!differs(&unread, &closed) && unread.has_password_of(&closed), "the nodes log in at both");
 }
 
 #[test]
 fn tls_is_used_by_all_instances_of_a_group_or_by_none() {
-    let tls = AccessConfig {
-        tls_port: Some(6380),
-        replicates_by_tls: Some(true),
-        ..open()
-    };
+    let tls = AccessConfig { tls_port: Some(6380), replicates_by_tls: Some(true), ..open() };
     let mut secured = group();
     secured.config.tls = true;
     let found = fault(&secured, &tls, &open());
-    assert!(
-        found.contains("tls-replication yes") && found.contains("set tls-port"),
-        "{found}"
-    );
+    assert!(found.contains("tls-replication yes") && found.contains("set tls-port"), "{found}");
     assert!(admission(&secured, &tls, &tls).is_ok());
     assert!(fault(&group(), &open(), &tls).contains("tls-replication no"));
 }

@@ -48,11 +48,7 @@ impl Moving {
         primary.replicas = vec![line(REPLICA), line(NEW)];
         moving.sees(OLD, primary);
         moving.sees(REPLICA, follows("b", OLD));
-        let joining = JoiningInstance {
-            run_id: RunId::new("c"),
-            may_discard: false,
-            copies: false,
-        };
+        let joining = JoiningInstance { run_id: RunId::new("c"), may_discard: false, copies: false };
         moving.changes(MembersChange::Want(DesiredMembers {
             on: 0,
             joining: BTreeMap::from([(NEW, joining)]),
@@ -160,10 +156,7 @@ fn an_instance_joins_once_it_is_in_sync_and_then_the_primary_hands_over() {
     assert_eq!(moving.look(), moving.visit(NEW, VisitOrder::Look));
     moving.joins();
     let steps = moving.look();
-    assert!(
-        !steps.iter().any(|step| matches!(step, PlannedStep::Move { .. })),
-        "no probe has seen it yet: {steps:?}"
-    );
+    assert!(!steps.iter().any(|step| matches!(step, PlannedStep::Move { .. })), "no probe has seen it yet: {steps:?}");
     moving.sees(NEW, follows("c", OLD));
     let (group, write_loss) = (moving.group().id, false);
     let to = REPLICA;
@@ -188,16 +181,9 @@ fn copies_that_break_off_hold_the_group_until_an_operator_resumes_it() {
     (detached.primary, detached.primary_host, detached.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
     assert_eq!(moving.visited(NEW, detached.clone()), [], "it is held");
     let row = moving.watch.outsiders.rows[0].clone();
-    assert!(
-        row.phase == MembersPhase::Held && row.waits[0].contains("cfgserver maintenance resume g"),
-        "{row:?}"
-    );
+    assert!(row.phase == MembersPhase::Held && row.waits[0].contains("cfgserver maintenance resume g"), "{row:?}");
     moving.changes(MembersChange::Resume);
-    assert_eq!(
-        moving.visited(NEW, detached),
-        moving.copy(REPLICA),
-        "what it holds is half a copy"
-    );
+    assert_eq!(moving.visited(NEW, detached), moving.copy(REPLICA), "what it holds is half a copy");
 }
 
 /// The former primary of a group that was split, or a copy that was held: the primary was restarted without its data meanwhile.
@@ -206,11 +192,7 @@ fn no_copy_is_given_up_for_a_primary_with_less() {
     let mut moving = Moving::new(&[]);
     let joins = |may_discard| {
         let run_id = RunId::new("c");
-        let joining = JoiningInstance {
-            run_id,
-            may_discard,
-            copies: true,
-        };
+        let joining = JoiningInstance { run_id, may_discard, copies: true };
         BTreeMap::from([(NEW, joining)])
     };
     let wants = |moving: &mut Moving, may_discard| {
@@ -255,9 +237,7 @@ fn a_copy_whose_source_died_keeps_no_host_from_other_groups() {
         busy.into_keys().collect::<Vec<IpAddr>>()
     };
     assert_eq!(busy(&moving), [REPLICA.ip, NEW.ip]);
-    let down = Verdict::Down {
-        since: Instant(moving.now),
-    };
+    let down = Verdict::Down { since: Instant(moving.now) };
     moving.seen.get_mut(&REPLICA).unwrap().verdict = down;
     assert!(busy(&moving).is_empty());
     assert_eq!(moving.look(), moving.copy(OLD), "another member has the data");
@@ -298,10 +278,7 @@ fn an_instance_that_left_stays_outside_also_while_planned_work_is_paused() {
     moving.commits(steps);
     assert!(!moving.group().members.contains_key(&REPLICA));
     moving.learn(REPLICA, "b");
-    assert!(
-        !moving.group().members.contains_key(&REPLICA),
-        "whatever the primary lists"
-    );
+    assert!(!moving.group().members.contains_key(&REPLICA), "whatever the primary lists");
     let change = PlannedWorkChange::Switch(PlannedWorkMode::Paused);
     moving.apply(Command::Planned { change });
     assert_eq!(moving.look(), moving.visit(REPLICA, VisitOrder::Look));
@@ -337,10 +314,7 @@ fn no_instance_leaves_while_the_copy_that_stays_is_on_a_drained_host() {
         panic!("{late:?}");
     };
     let applied = apply(&mut moving.state, &Entry::new(command.clone(), Timestamp(moving.now)));
-    assert!(
-        matches!(applied.outcome, CommandOutcome::Rejected(_)),
-        "it was planned before the drain"
-    );
+    assert!(matches!(applied.outcome, CommandOutcome::Rejected(_)), "it was planned before the drain");
 }
 
 /// The planner may be about to promote the replica that leaves: it has the last copy.
@@ -353,10 +327,7 @@ fn no_instance_leaves_while_the_primary_may_have_lost_its_data() {
     emptied.keys = 0;
     moving.sees(OLD, emptied);
     let steps = moving.look();
-    assert!(
-        !steps.iter().any(|step| matches!(step, PlannedStep::Commit(_))),
-        "{steps:?}"
-    );
+    assert!(!steps.iter().any(|step| matches!(step, PlannedStep::Commit(_))), "{steps:?}");
     assert_eq!(moving.watch.outsiders.rows[0].waits, [format!("{OLD} was restarted")]);
 }
 

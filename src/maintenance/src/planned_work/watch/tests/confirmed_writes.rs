@@ -8,17 +8,13 @@ use super::*;
 fn after_failback(confirming_replicas: u32) -> Drained {
     let mut drained = Drained::new();
     drained.apply(Command::Raise { level: LEVEL });
-    drained.apply(Command::Set {
-        name: group().name,
-        settings: vec![Setting::ConfirmingReplicas(confirming_replicas)],
-    });
+    drained
+        .apply(Command::Set { name: group().name, settings: vec![Setting::ConfirmingReplicas(confirming_replicas)] });
     drained.begin();
     drained.moves(THERE, "b");
     drained.sees(THERE, "b", HERE, "a");
     let (host, on) = (HERE.ip, None);
-    drained.apply(Command::Planned {
-        change: PlannedWorkChange::EndDrain { host, on },
-    });
+    drained.apply(Command::Planned { change: PlannedWorkChange::EndDrain { host, on } });
     drained.moves(HERE, "a");
     drained.sees(HERE, "a", THERE, "b");
     drained
@@ -46,15 +42,10 @@ fn a_drain_ends_once_every_replica_in_sync_counts_again() {
     for confirming_replicas in [1, 2] {
         let mut drained = after_failback(confirming_replicas);
         assert!(!ends(&mut drained));
-        assert_eq!(
-            drained.watch.rows[0].waits,
-            ["g: confirming-replicas is not in force again yet"]
-        );
+        assert_eq!(drained.watch.rows[0].waits, ["g: confirming-replicas is not in force again yet"]);
         record(&mut drained, |record| (record.minimum, record.required) = (1, 1));
         assert!(!ends(&mut drained), "the replica's process is not on record");
-        record(&mut drained, |record| {
-            _ = record.confirmers.insert(THERE, Some(RunId::new("b")))
-        });
+        record(&mut drained, |record| _ = record.confirmers.insert(THERE, Some(RunId::new("b"))));
         assert!(ends(&mut drained));
     }
 }

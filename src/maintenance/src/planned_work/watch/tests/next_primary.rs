@@ -15,33 +15,19 @@ fn against(replica: fn(&mut InstanceInfo), users: [Option<&str>; 2]) -> Vec<(Dra
     drained.seen.insert(THERE, follows);
     let settings = [HERE, THERE].into_iter().zip(users).map(|(address, user)| {
         let logins = user.map(|user| InstanceUsers::parse([user]));
-        let settings = InstanceSettings {
-            saves: true,
-            logins,
-            ..InstanceSettings::default()
-        };
+        let settings = InstanceSettings { saves: true, logins, ..InstanceSettings::default() };
         (address, settings)
     });
     let (times, now) = (ClockReading::both(Timestamp(drained.now)), Instant(drained.now));
     let request = request(HERE.ip);
-    let (plan, _) = check_drain(
-        &drained.state,
-        &request,
-        &SeenOf(&drained),
-        &settings.collect(),
-        times,
-        now,
-    );
+    let (plan, _) = check_drain(&drained.state, &request, &SeenOf(&drained), &settings.collect(), times, now);
     let rows = |refused: DrainBlocker| refused.rows.into_iter().map(move |(_, why)| (refused.kind, why));
     plan.refused.into_iter().flat_map(rows).collect()
 }
 
 #[test]
 fn a_replica_that_would_refuse_writes_does_not_take_over_by_plan() {
-    let full = against(
-        |info| (info.memory.limit, info.memory.used) = (100 << 20, 99 << 20),
-        [None; 2],
-    );
+    let full = against(|info| (info.memory.limit, info.memory.used) = (100 << 20, 99 << 20), [None; 2]);
     let why = "has a maxmemory of 100 MiB, which is less than the primary has, and uses 99.0 MiB";
     assert_eq!(full, [(DrainBlockerKind::NoReplica, format!("{THERE} {why}"))]);
     let unlogged = against(|info| info.aof_write_failed = true, [None; 2]);

@@ -6,15 +6,9 @@ use super::*;
 fn no_primary_moves_while_the_agent_of_a_proxy_is_silent() {
     let mut drained = Drained::new();
     drained.begin();
-    drained
-        .silent
-        .insert("10.1.9.4:22121".to_owned(), ProxySilence::Unreported(180_000));
+    drained.silent.insert("10.1.9.4:22121".to_owned(), ProxySilence::Unreported(180_000));
     assert_eq!(drained.look(), [], "the agent died after the drain had begun");
-    assert!(
-        drained.watch.rows[0].waits[0].contains("its agent is not reporting"),
-        "{:?}",
-        drained.watch.rows
-    );
+    assert!(drained.watch.rows[0].waits[0].contains("its agent is not reporting"), "{:?}", drained.watch.rows);
 
     let (times, now) = (ClockReading::both(Timestamp(drained.now)), Instant(drained.now));
     let mut request = request(HERE.ip);

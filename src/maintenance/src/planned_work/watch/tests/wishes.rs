@@ -6,15 +6,9 @@ use super::*;
 
 impl Drained {
     fn wishes(&mut self, to: Address) {
-        let wish = DesiredPrimary {
-            to,
-            until: Timestamp(self.now + 3_600_000),
-            reason: "after the outage".into(),
-        };
+        let wish = DesiredPrimary { to, until: Timestamp(self.now + 3_600_000), reason: "after the outage".into() };
         let groups = BTreeMap::from([(self.group().id, Some(wish))]);
-        self.apply(Command::Planned {
-            change: PlannedWorkChange::Wish { groups },
-        });
+        self.apply(Command::Planned { change: PlannedWorkChange::Wish { groups } });
     }
 
     fn waits(&mut self) -> Vec<String> {
@@ -38,9 +32,7 @@ fn a_wish_moves_the_primary_once() {
 fn a_wish_waits_for_its_replica_and_for_proxies_and_ends_with_its_time() {
     let mut fleet = Drained::new();
     fleet.wishes(THERE);
-    fleet
-        .silent
-        .insert("10.1.9.4:22121".to_owned(), ProxySilence::Unreported(180_000));
+    fleet.silent.insert("10.1.9.4:22121".to_owned(), ProxySilence::Unreported(180_000));
     assert!(fleet.waits()[0].contains("its agent is not reporting"));
     fleet.silent.clear();
     let good = fleet.seen.remove(&THERE).unwrap();
@@ -63,8 +55,5 @@ fn a_drained_host_counts_more_than_a_wish() {
     fleet.wishes(HERE);
     fleet.sees(THERE, "b", HERE, "a");
     let steps = fleet.look();
-    assert!(
-        !steps.iter().any(|step| matches!(step, PlannedStep::Move { .. })),
-        "{steps:?}"
-    );
+    assert!(!steps.iter().any(|step| matches!(step, PlannedStep::Move { .. })), "{steps:?}");
 }

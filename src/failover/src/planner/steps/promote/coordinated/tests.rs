@@ -10,11 +10,7 @@ use crate::planner::testing::scene;
 const SOON: Instant = Instant(NOW.0 + 10);
 const STEP_DOWN: Order = Order::StepDown { to: CANDIDATE };
 const PAUSE: Order = Order::Pause { ms: PAUSE_MS };
-const YIELD: Order = Order::Yield {
-    to: CANDIDATE,
-    host: None,
-    ms: PAUSE_MS,
-};
+const YIELD: Order = Order::Yield { to: CANDIDATE, host: None, ms: PAUSE_MS };
 
 /// A coordinated failover that was just opened; the writes of the primary are paused at offset 200.
 fn case() -> Scene {
@@ -39,13 +35,8 @@ fn stepped_down(written: u64) -> impl FnOnce(&mut InstanceInfo) {
 }
 
 fn last_order(case: &mut Scene, order: Order, answer: Result<Option<Arc<InstanceInfo>>, OrderFailure>) {
-    let ended = SentOrder {
-        run_id: cfgserver_model::RunId::new("a"),
-        order,
-        at: NOW,
-        epoch: Some(1),
-        answer: Some(answer),
-    };
+    let ended =
+        SentOrder { run_id: cfgserver_model::RunId::new("a"), order, at: NOW, epoch: Some(1), answer: Some(answer) };
     case.memory.orders.insert(PRIMARY, ended);
 }
 
@@ -73,11 +64,7 @@ fn the_primary_is_paused_first_and_steps_down_when_its_candidate_has_all_writes(
     case.candidate_has(199, NOW);
     assert_eq!(case.orders_at(SOON), []);
     case.candidate_has(200, NOW);
-    assert_eq!(
-        case.orders_at(SOON),
-        [STEP_DOWN],
-        "the old primary steps down before the promotion"
-    );
+    assert_eq!(case.orders_at(SOON), [STEP_DOWN], "the old primary steps down before the promotion");
 }
 
 #[test]
@@ -139,10 +126,7 @@ fn a_new_leader_assumes_a_pause_in_a_coordinated_failover() {
     for (kind, paused) in [(FailoverKind::Coordinated, true), (FailoverKind::Operator, false)] {
         let mut group = case.group.clone();
         group.failover.as_mut().unwrap().kind = kind;
-        let input = crate::planner::PlannerInput {
-            group: &group,
-            ..scene()
-        };
+        let input = crate::planner::PlannerInput { group: &group, ..scene() };
         let mut memory = PlannerState::new(NOW);
         memory.observe(&input, NOW);
         assert_eq!(memory.paused.is_some_and(|paused| paused.address == PRIMARY), paused);
@@ -180,11 +164,7 @@ fn no_order_is_sent_while_the_primarys_own_failover_runs() {
     }
     primary_reports(&mut case, NOW, stepped_down(200));
     case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), NOW);
-    assert_eq!(
-        case.orders_at(SOON),
-        [Order::Promote],
-        "closes client connections and writes the configuration file"
-    );
+    assert_eq!(case.orders_at(SOON), [Order::Promote], "closes client connections and writes the configuration file");
     primary_reports(&mut case, NOW, |_| {});
     case.candidate_has(200, NOW);
     assert_eq!(given_up(&case, SOON), primary_fault("gave up its own FAILOVER"));
@@ -195,22 +175,12 @@ fn no_order_is_sent_while_the_primarys_own_failover_runs() {
 fn a_candidate_that_is_a_master_beside_the_primary_is_not_promoted() {
     let mut case = self::case();
     case.link(CANDIDATE, Arc::new(healthy_info("b", Role::Primary)), NOW);
-    assert_eq!(
-        given_up(&case, SOON),
-        primary_fault("is still a master, and the candidate was promoted by hand")
-    );
-    let refused = OrderLinkState::Failed {
-        at: NOW,
-        fault: crate::planner::OrderLinkError::Refused,
-    };
+    assert_eq!(given_up(&case, SOON), primary_fault("is still a master, and the candidate was promoted by hand"));
+    let refused = OrderLinkState::Failed { at: NOW, fault: crate::planner::OrderLinkError::Refused };
     case.memory.links.insert(PRIMARY, refused);
     assert_eq!(given_up(&case, SOON), primary_fault("connection refused"));
     case.memory.attempt.as_mut().unwrap().mine = false;
-    assert_eq!(
-        case.orders_at(SOON),
-        [Order::Promote],
-        "a former leader may have promoted the candidate"
-    );
+    assert_eq!(case.orders_at(SOON), [Order::Promote], "a former leader may have promoted the candidate");
     case.candidate_has(200, NOW);
     assert_eq!(given_up(&case, SOON), primary_fault("connection refused"));
 }
@@ -224,31 +194,21 @@ fn a_candidate_that_was_promoted_by_hand_does_not_prove_that_the_primary_stepped
     case.memory.links.remove(&PRIMARY);
     case.primary_is_down(3);
     assert_eq!(case.orders_at(SOON), []);
-    for (answer, may_be_ours) in [
-        (OrderFailure::LeaseLost, false),
-        (OrderFailure::Refused("no".into()), false),
-        (OrderFailure::Unknown, true),
-    ] {
+    for (answer, may_be_ours) in
+        [(OrderFailure::LeaseLost, false), (OrderFailure::Refused("no".into()), false), (OrderFailure::Unknown, true)]
+    {
         last_order(&mut case, YIELD, Err(answer.clone()));
         assert_eq!(case.orders_at(SOON) == [Order::Promote], may_be_ours, "{answer:?}");
     }
     case.memory.orders.clear();
     case.memory.attempt.as_mut().unwrap().mine = false;
-    assert_eq!(
-        case.orders_at(SOON),
-        [Order::Promote],
-        "a former leader may have promoted the candidate"
-    );
+    assert_eq!(case.orders_at(SOON), [Order::Promote], "a former leader may have promoted the candidate");
 }
 
 #[test]
 fn the_failover_is_given_up_when_the_candidate_is_lost() {
     let mut case = self::case();
-    case.sees(
-        CANDIDATE,
-        Verdict::Down { since: NOW },
-        healthy_info("b", Role::Replica),
-    );
+    case.sees(CANDIDATE, Verdict::Down { since: NOW }, healthy_info("b", Role::Replica));
     let fault = given_up(&case, SOON);
     assert_eq!(fault, Some(FailoverAbortReason::Candidate("down".into())));
 }
@@ -333,15 +293,8 @@ fn the_time_limit_to_step_down_begins_with_the_pause() {
 fn the_pause_began_with_its_first_order() {
     let case = not_paused(200, 200);
     let mut memory = case.memory.clone();
-    let pause = Action::Order {
-        address: PRIMARY,
-        run_id: RunId::new("a"),
-        order: PAUSE,
-    };
-    let input = crate::planner::PlannerInput {
-        group: &case.group,
-        ..scene()
-    };
+    let pause = Action::Order { address: PRIMARY, run_id: RunId::new("a"), order: PAUSE };
+    let input = crate::planner::PlannerInput { group: &case.group, ..scene() };
     for at in [SOON, SOON.plus(100)] {
         memory.on_action_started(&input, &pause, at);
         assert_eq!(memory.paused.as_ref().unwrap().since, Some(SOON));
@@ -360,16 +313,9 @@ fn a_primary_that_wrote_more_than_its_candidate_can_get_gets_its_role_back_at_on
     let mut cut = healthy_info("b", Role::Replica);
     (cut.replica_offset, cut.primary_link_up) = (200, false);
     case.link(CANDIDATE, Arc::new(cut.clone()), NOW);
-    assert_eq!(
-        given_up(&case, SOON),
-        None,
-        "INFO from before the old primary stepped down"
-    );
+    assert_eq!(given_up(&case, SOON), None, "INFO from before the old primary stepped down");
     case.link(CANDIDATE, Arc::new(cut.clone()), SOON);
-    assert_eq!(
-        given_up(&case, SOON),
-        primary_fault("wrote more than its candidate has")
-    );
+    assert_eq!(given_up(&case, SOON), primary_fault("wrote more than its candidate has"));
     cut.replica_offset = 201;
     case.link(CANDIDATE, Arc::new(cut), SOON);
     assert_eq!(case.orders_at(SOON), [Order::Promote]);
@@ -382,17 +328,9 @@ fn the_own_failover_of_the_primary_names_the_candidate_as_announced() {
     case.group.hosts.insert(CANDIDATE, name.clone());
     case.candidate_has(200, NOW);
     last_order(&mut case, PAUSE, Err(OrderFailure::Refused("NOPERM".into())));
-    let line = NamedReplica {
-        host: name.clone(),
-        port: CANDIDATE.port,
-        offset: 200,
-    };
+    let line = NamedReplica { host: name.clone(), port: CANDIDATE.port, offset: 200 };
     primary_reports(&mut case, NOW, |reported| reported.named_replicas = vec![line]);
-    let by_name = Order::Yield {
-        to: CANDIDATE,
-        host: Some(name),
-        ms: PAUSE_MS,
-    };
+    let by_name = Order::Yield { to: CANDIDATE, host: Some(name), ms: PAUSE_MS };
     assert_eq!(case.orders_at(SOON), [by_name]);
     // The old primary then reports the candidate by that name.
     primary_reports(&mut case, NOW, |reported| {
