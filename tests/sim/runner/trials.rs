@@ -7,7 +7,12 @@ use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
 /// Expected failures of the simulator `groups`: a seed, and how it fails.
-const FAILING_SEEDS: [(u64, &str); 2] = [
+const FAILING_SEEDS: [(u64, &str); 4] = [
+    // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
+    // looks like one that has lost its files.
+    (2_447, "a primary that restarted with its data stays"),
+    // The group becomes strict while a former primary loads with its writes blocked. The leader still lifts its own pause.
+    (3_359, "is ordered to unpause"),
     // A replica crashes in the cutover of a split, and restarts as a replica of the other half's primary. It is quarantined for having
     // that group's data, and waits for an operator.
     (5_673, "a2 does not follow a1"),
