@@ -22,6 +22,8 @@ const REQUESTS_MIN: usize = 2;
 /// The values of one request should have about this size. Clients' writes queue behind them.
 const REQUEST_BYTES: usize = 128 << 10;
 const FIRST_REQUEST_KEYS: usize = 16;
+/// A page of the scan costs a round trip, and blocks the instance for about a microsecond per key.
+const PAGE_KEYS_MAX: usize = 8_000;
 /// The scan pauses while this many requests could be made of its keys.
 const QUEUED_REQUESTS_MAX: usize = 64;
 /// The fill pauses while this many of its keys wait to be copied as unsettled ones.
@@ -140,6 +142,13 @@ impl Relay {
         // that the follower has lost.
         let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
         self.filling() != FillMode::No && !self.fill.is_scanned && has_earlier && self.may_ask() && has_room
+    }
+
+    /// Returns how many keys the next page of the scan should have. A fill resumes at the start of a page, so that must be copied within a few
+    /// round trips, whatever the link and the size of the values.
+    pub fn page_keys(&self) -> usize {
+        let in_flight = self.fill.window * self.fill.request_keys.min(self.limits.keys_per_request);
+        (2 * in_flight).min(PAGE_KEYS_MAX)
     }
 
     /// Queues a page of scanned keys, skipping the relay's own. The scan goes on at `next`.

@@ -178,6 +178,18 @@ fn an_initial_sync_resumes_after_a_broken_connection_and_is_reported_if_it_start
 }
 
 #[test]
+fn an_initial_sync_of_few_large_values_records_its_progress() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = Regions::start(&lab, Path::new("redis-server"), 1);
+    regions.primary(BJ).fill(16);
+    // Room for half of the 4,096 keys.
+    let used: u64 = regions.primary(NJ).info("used_memory").parse().unwrap();
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", &(used + 10_000_000).to_string()]);
+    regions.run(&["apply", "--yes", "--no-wait", &regions.save(&regions.file(true))]);
+    wait_until("a part is done", FAILOVER, || regions.row()["sync"]["keys"].as_u64() > Some(0));
+}
+
+#[test]
 fn sums_survive_the_death_of_each_primary_with_a_replica_that_was_behind() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 2);

@@ -29,6 +29,8 @@ pub(super) struct PairStats {
     day: u64,
     /// The status of the running relay, and the index of its decider in the pair.
     running: Option<(JoinedReport, usize)>,
+    /// The progress of an initial sync that the last relay has left unfinished.
+    interrupted_sync: Option<SyncProgress>,
     /// When the last relay stopped.
     stopped_at: Instant,
     why: String,
@@ -61,7 +63,7 @@ fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
     SyncProgress {
         keys: position.listed,
         total,
-        left_ms: spent_ms.saturating_mul(total - position.listed) / position.listed.max(1),
+        left_ms: spent_ms.saturating_mul(total - position.listed).checked_div(position.listed).unwrap_or(0),
         repeated: u64::from(checkpoint.is_repeated),
     }
 }
@@ -74,8 +76,9 @@ impl PairStats {
     /// Records that the relay stopped or failed to start. Returns whether this is worth logging: it
     /// was running, or the reason has changed.
     pub(super) fn record_stop(&mut self, halt: &RelayStopReason, now: Instant) -> bool {
-        let has_run = self.running.take().is_some();
-        if has_run {
+        let has_run = self.running.is_some();
+        if let Some((report, _)) = self.running.take() {
+            self.interrupted_sync = (report.filling > 0).then_some(report.sync);
             self.stopped_at = now;
         }
         self.is_undecided = matches!(halt, RelayStopReason::Undecided);
@@ -235,6 +238,10 @@ impl PairStats {
             None if self.is_undecided => (report.failing, report.undecided) = (1, [server()].into()),
             None if now.since(self.stopped_at) < FAULT_MS => report.starting = 1,
             None => (report.failing, report.faults) = (1, [(server(), self.why.clone())].into()),
+        }
+        if let Some(sync) = self.interrupted_sync.as_ref().filter(|_| self.running.is_none()) {
+            report.filling = 1;
+            report.sync.clone_from(sync);
         }
         if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < FAULT_MS / 4) {
             report.faults.insert(server(), format!("writes from the other region are blocked: {why}"));

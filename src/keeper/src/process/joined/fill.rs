@@ -16,8 +16,6 @@ use super::outdated::save;
 use super::primary::{BULK_REPLY_TIMEOUT, FIRST_CURSOR, arg};
 use super::relay::RelaySession;
 
-/// SCAN page size. A page costs a round trip, and blocks the instance for about a microsecond per key.
-const PAGE_KEYS: usize = 8_000;
 /// How long a write takes to reach the other side, beyond the relay's lag.
 const ARRIVAL_MS: DurationMs = 200;
 /// A key that is being written gets this many chances to be equal on both sides.
@@ -41,7 +39,8 @@ impl KeyScanner<'_> {
         }
         while position.finished_sides <= usize::from(has_own_keys) {
             let side = position.finished_sides;
-            let (keys, next) = both[side].scan(&[arg("SCAN")], &position.cursor, PAGE_KEYS).await?;
+            let page_keys = lock(&self.shared.relay).page_keys();
+            let (keys, next) = both[side].scan(&[arg("SCAN")], &position.cursor, page_keys).await?;
             if is_saving {
                 // In the follower's pass, skip keys that the decider has: the first pass has just copied them.
                 self.save_differing(&mut both, &keys, side == 1).await?;

@@ -312,6 +312,27 @@ fn a_write_that_is_sent_back_after_its_key_was_written_again_is_only_counted() {
     regions.expect(&["lost"], 0, "No lost writes");
 }
 
+/// A write that involves two keys is not recognised as replaced.
+#[test]
+fn expected_failure_a_rename_that_a_later_one_has_replaced_is_listed_as_lost() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.wait_equal();
+    regions.cut();
+    for (side, value) in [(NJ, "old"), (BJ, "new")] {
+        holds_for("the writes are no conflict in time", Duration::from_secs(3), || {
+            regions.get(side, "draft").is_empty()
+        });
+        regions.call(side, &["SET", "draft", value]);
+        regions.call(side, &["RENAME", "draft", "page"]);
+    }
+    regions.mend();
+    regions.wait_equal();
+    assert_eq!(regions.get(NJ, "page"), "new");
+    wait_until("it is listed", SOON, || regions.run(&["lost"]).1.contains("carts-nj-s1"));
+}
+
 #[test]
 fn a_restart_whose_writes_all_come_back_is_not_listed() {
     let Some(lab) = Lab::open() else { return };
