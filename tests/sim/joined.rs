@@ -103,10 +103,9 @@ fn run(seed: u64, story: Story) -> Run {
     let mut world = World::new(seed, story);
     Run {
         result: panics::catch(|| {
+            world.run()?;
             if seed % 8 == 7 {
-                world.interrupt_filling()?;
-            } else {
-                world.run()?;
+                world.run_in_another(seed, World::interrupt_filling)?;
             }
             symmetry::check(seed, &mut world.story)?;
             accidents::check(seed, &mut world)

@@ -11,12 +11,7 @@ const WITH_AOF: &[Succession] = &[Succession::AppendOnlyFile];
 
 /// Continues the story and the coverage of `first` in a new world.
 pub(super) fn check(seed: u64, first: &mut World) -> Result<(), String> {
-    let mut world = World::new(Chance::new(seed).next(), std::mem::take(&mut first.story));
-    world.coverage = std::mem::take(&mut first.coverage);
-    let outcome = run(&mut world);
-    first.decisions.add(world.decisions);
-    (first.story, first.coverage) = (world.story, world.coverage);
-    outcome
+    first.run_in_another(Chance::new(seed).next(), run)
 }
 
 fn run(world: &mut World) -> Result<(), String> {

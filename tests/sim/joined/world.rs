@@ -228,6 +228,21 @@ impl World {
         self.end()
     }
 
+    /// Runs a script in a new world, which adds to this one's story, coverage and digest.
+    pub(super) fn run_in_another(
+        &mut self,
+        seed: u64,
+        script: fn(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut world = Self::new(seed, std::mem::take(&mut self.story));
+        world.coverage = std::mem::take(&mut self.coverage);
+        let outcome = script(&mut world);
+        self.decisions.add(world.decisions);
+        self.story = world.story;
+        self.coverage = world.coverage;
+        outcome
+    }
+
     /// Clients write during the first filling, whose relays die again and again.
     pub(super) fn interrupt_filling(&mut self) -> Result<(), String> {
         let full = self.chance.index(2);
