@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, Value, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, Value, holds_for, wait_until};
 
 const KEYS: u64 = 2_000;
 /// Longer than any test, so that only the rule for crashes can replace the primary.
@@ -114,7 +114,7 @@ fn the_clients_of_a_primary_that_loads_as_a_replica_are_sent_away() {
 #[test]
 fn a_primary_that_loads_is_awaited_if_its_only_replica_was_paused() {
     let Some(world) = Lab::open() else { return };
-    let (cluster, mut group) = start(&world, 30_000);
+    let (mut cluster, mut group) = start(&world, NEVER_MS);
     let primary = group.members[0].port;
     group.members[1].freeze();
     // More than the sockets hold for the replica.
@@ -129,8 +129,20 @@ fn a_primary_that_loads_is_awaited_if_its_only_replica_was_paused() {
             replicas.items()[0].field("last-ping-sent").is_some_and(|ms| ms.parse::<u64>().unwrap() > 1_000)
         });
     }
-    crash_and_load(&mut group.members[0], Duration::from_secs(5));
+    crash_and_load(&mut group.members[0], Duration::from_secs(120));
+    // A replica that wakes before the nodes notice the crash looks as if it had been there to the end.
+    let leader = cluster.leader();
+    wait_until("the leader has decided to wait", SOON, || {
+        let explained = cluster.nodes[leader].call(&["CFG", "EXPLAIN", "alpha"]);
+        explained.to_string().contains("no eligible replica was connected")
+    });
     group.members[1].thaw();
+    holds_for("the primary stays while it loads", Duration::from_secs(3), || {
+        cluster.nodes[leader].primary_of("alpha") == primary
+    });
+    wait_until("the load is hastened", SOON, || {
+        group.members[0].try_call(&["CONFIG", "SET", "key-load-delay", "0"]).is_some_and(|reply| reply.is_ok())
+    });
 
     wait_until("the replica has the last write", FAILOVER, || {
         let reply = group.members[1].try_call(&["GET", "last"]);
