@@ -17,7 +17,7 @@ parser.add_argument("scene", choices=SCENES, help="; ".join(f"{name}: {scene.__d
 parser.add_argument("--keys", type=int, default=1_000_000, help="of 200 bytes each (default: a million)")
 parser.add_argument("--loss", type=float, default=1, help="percent of the packets (default: 1)")
 parser.add_argument("--minutes", type=float, default=60, help="of accidents (default: 60)")
-parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="of accidents (default: a new one)")
+parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="of accidents, and of the region that restarts (default: a new one)")
 options = parser.parse_args()
 
 folder = Path(tempfile.mkdtemp(prefix="cfgserver-joined."))

@@ -148,6 +148,12 @@ class Regions:
         row = json.loads(Client(self.link, WITNESS, 26379).call("CFG", "JOINED"))["joined"][0]
         return row["running"] == 1 and row["filling"] == 0 and row["turned"] == 0
 
+    def lost(self) -> list[dict[str, Any]]:
+        """Returns the entries of `cfgserver lost`. The keepers' entries are missing there if their query times out, so they are asked for too."""
+        row = json.loads(Client(self.link, WITNESS, 26379).call("CFG", "JOINED"))["joined"][0]
+        of_nodes = json.loads(Client(self.link, WITNESS, 26379).call("CFG", "LOST"))
+        return [*of_nodes, *row.get("lost", [])]
+
     def logged(self, text: str) -> int:
         return sum((self.folder / f"{site}-keeper/log").read_text().count(text) for site in POOLS)
 

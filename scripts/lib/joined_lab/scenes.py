@@ -12,6 +12,7 @@ from joined_lab.writer import writing
 
 SYNC_S = 1800
 ACCIDENTS = ["stall", "partition", "broken connections", "keeper killed", "node killed", "switchover", "primary killed", "region restarted"]
+SYNC_ACCIDENTS = ["stall", "broken connections", "keeper killed"]
 
 
 def expect(holds: bool, what: str) -> None:
@@ -55,22 +56,31 @@ def speed(regions: Regions, options: argparse.Namespace) -> None:
     regions.check_equal()
 
 
+def sync_through_stalls(regions: Regions, keys: int) -> None:
+    began = time.monotonic()
+    early_peak = 0
+    for second in range(SYNC_S):
+        time.sleep(1)
+        if regions.logged("initial sync complete"):
+            break
+        if not early_peak and regions.primary(NJ).call("DBSIZE") > keys / 4:
+            early_peak = regions.keeper_peak_mib(NJ)
+        if second % 57 == 3:
+            with regions.link.cut():
+                time.sleep(3)
+    is_one = regions.logged("starting initial sync") == regions.logged("initial sync complete") == 1
+    resumed = regions.logged("resuming initial sync")
+    expect(is_one and resumed > 0, f"one sync in {time.monotonic() - began:.0f} s, resumed {resumed} times")
+    peak = regions.keeper_peak_mib(NJ)
+    expect(peak < 2 * early_peak, f"the keeper needs {early_peak} MiB for a quarter of the keys, and {peak} MiB for all")
+
+
 def stalls(regions: Regions, options: argparse.Namespace) -> None:
-    """an initial sync with a stall of 3 s each minute; a partition; a restart from append-only files"""
+    """an initial sync with a stall of 3 s each minute; partitions; a restart from append-only files"""
     regions.build(options.keys, has_aof=True)
     regions.join()
-    began = time.monotonic()
     with writing(regions) as writers:
-        for second in range(SYNC_S):
-            time.sleep(1)
-            if regions.logged("initial sync complete"):
-                break
-            if second % 57 == 3:
-                with regions.link.cut():
-                    time.sleep(3)
-        is_one = regions.logged("starting initial sync") == regions.logged("initial sync complete") == 1
-        resumed = regions.logged("resuming initial sync")
-        expect(is_one, f"one sync in {time.monotonic() - began:.0f} s, resumed {resumed} times; keeper {regions.keeper_peak_mib(NJ)} MiB")
+        sync_through_stalls(regions, options.keys)
         with regions.link.cut():
             time.sleep(30)
         regions.crossing_time()
@@ -78,14 +88,23 @@ def stalls(regions: Regions, options: argparse.Namespace) -> None:
     regions.check_equal()
     for writer in writers:
         writer.check()
-    lost = regions.command("lost").stdout.strip()
-    expect(lost.startswith("No lost writes"), f"equal after a partition of 30 s: {lost}")
+    expect(not regions.lost(), f"equal after a partition of 30 s, and these are listed as lost: {regions.lost()}")
+
+    with regions.link.cut():
+        regions.primary(BJ).call("RPUSH", "clash", "a list")
+        time.sleep(5)
+        regions.primary(NJ).call("HSET", "clash", "a", "hash")
+    wait_for("the write that failed in the other region is listed", regions.lost)
+    expect([entry["writes"] for entry in regions.lost()] == [1], "a write that is really lost is listed")
+
+    site = random.Random(options.seed).choice([BJ, NJ])
     with writing(regions):
-        restart_region(regions, NJ)
-        for moment in ["after the load", "during the next sync", "later in it"]:
+        restart_region(regions, site)
+        for moment in [f"after the load of {POOLS[site]}", "during the next sync", "later in it"]:
             took = regions.crossing_time()
             expect(took < 10, f"new writes cross in {took:.1f} s {moment}")
             time.sleep(5)
+        expect(not regions.is_synced(), "that sync is still running")
 
 
 def strike(regions: Regions, accident: str, site: str, chance: random.Random) -> float:
@@ -113,7 +132,7 @@ def strike(regions: Regions, accident: str, site: str, chance: random.Random) ->
 
 
 def accidents(regions: Regions, options: argparse.Namespace) -> None:
-    """random accidents under writes, one at a time"""
+    """random accidents under writes; a second one strikes each sync"""
     chance = random.Random(options.seed)
     print("seed", options.seed)
     regions.build(options.keys, instances=2, has_aof=True)
@@ -125,6 +144,7 @@ def accidents(regions: Regions, options: argparse.Namespace) -> None:
         wait_for("status is OK", lambda: regions.is_synced() and regions.command("status").returncode == 0, SYNC_S, 2)
 
     recover()
+    lost = regions.lost()
     end = time.monotonic() + 60 * options.minutes
     while (began := time.monotonic()) < end:
         accident, site = chance.choice(ACCIDENTS), chance.choice([BJ, NJ])
@@ -132,10 +152,19 @@ def accidents(regions: Regions, options: argparse.Namespace) -> None:
         with writing(regions) as writers:
             time.sleep(chance.uniform(10, 40))
             crashed_at = strike(regions, accident, site, chance)
+            if accident == "region restarted":
+                regions.crossing_time()
+                second = chance.choice(SYNC_ACCIDENTS)
+                print(f"{second} in its sync:", end=" ")
+                time.sleep(chance.uniform(5, 20))
+                strike(regions, second, chance.choice([BJ, NJ]), chance)
             recover()
         missing = sum(writer.check(crashed_at if writer.site == site else 0) for writer in writers)
         regions.check_equal()
         print(f"equal after {time.monotonic() - began:.0f} s, {missing} writes lost")
+        known, lost = lost, regions.lost()
+        if not crashed_at and (new := [entry for entry in lost if entry not in known]):
+            raise Failure(f"nothing was lost, but this is listed: {new}")
     print(regions.command("lost").stdout)
 
 

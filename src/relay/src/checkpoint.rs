@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::mark::RelayMark;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FillCheckpoint {
     /// The marks' `fill_generation`, which a relay without this checkpoint raises.
@@ -17,6 +19,13 @@ pub struct FillCheckpoint {
     pub has_only_new_keys: bool,
     /// The keys before it are done. `None` at the beginning.
     pub position: Option<ScanPosition>,
+}
+
+impl FillCheckpoint {
+    /// Whether this is a checkpoint of the fill that a side has last seen.
+    pub fn is_of(&self, mark: &RelayMark) -> bool {
+        self.generation == mark.fill_generation
+    }
 }
 
 /// A place in the scan of a fill, which lists the decider's keys and then the follower's.

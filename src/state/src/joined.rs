@@ -79,12 +79,12 @@ impl State {
         self.pools_of(group).iter().find_map(|pool| self.joined_with(pool))
     }
 
-    /// Whether operators are shown a loss that the nodes have recorded. In joined pools, a mere doubt is not: the keepers bring back
-    /// what a primary has streamed, and report what they cannot.
+    /// Whether operators are shown a loss that the nodes have recorded. In joined pools, a mere doubt is not, as long as a keeper
+    /// was connected: it brings back what the primary has streamed, and reports what it cannot.
     pub fn reports_loss(&self, group: &GroupName, lost: &LostWrites) -> bool {
         // A report without a process is that of a switch which is known to have given up writes.
         let is_doubt = lost.run_id.is_some() && matches!(lost.loss, WriteLoss::Unknown { bytes_max: None, .. });
-        !is_doubt || self.joined_of(group).is_none_or(|(_, joined)| lost.at.0 < joined.epoch)
+        !is_doubt || lost.loss.is_unkept() || self.joined_of(group).is_none_or(|(_, joined)| lost.at.0 < joined.epoch)
     }
 
     /// Returns the pairs of groups that hold the same keys, each with the name of its first server.

@@ -74,6 +74,10 @@ pub trait FleetLookup {
     fn is_keeper(&self, _address: Address) -> bool {
         false
     }
+    /// Whether the group belongs to joined pools.
+    fn is_joined(&self, _group: &GroupName) -> bool {
+        false
+    }
     /// Whether host names are resolved (`resolve-hostnames`).
     fn resolves_names(&self) -> bool {
         false
@@ -120,6 +124,10 @@ impl FleetLookup for State {
             Some(group) => self.is_on_drained_host(group, address),
             None => Self::is_drained(self, address.ip),
         }
+    }
+
+    fn is_joined(&self, group: &GroupName) -> bool {
+        self.joined_of(group).is_some()
     }
 
     fn share_zone(&self, one: Address, other: Address) -> bool {

@@ -121,10 +121,17 @@ impl Fork {
 impl WriteLoss {
     /// How the reason begins if the instance was a replica.
     pub const OF_REPLICA: &str = "it was a replica with";
+    /// How the reason ends if a primary of joined pools had no keeper.
+    pub const UNKEPT: &str = "no keeper was connected to it";
 
     /// Whether the instance only received these writes, and was no second primary.
     pub fn is_of_replica(&self) -> bool {
         matches!(self, Self::Unknown { why, .. } if why.starts_with(Self::OF_REPLICA))
+    }
+
+    /// Whether no keeper can bring these writes of joined pools back.
+    pub fn is_unkept(&self) -> bool {
+        matches!(self, Self::Unknown { why, .. } if why.ends_with(Self::UNKEPT))
     }
 
     /// Whether anything is, or may be, lost.

@@ -21,6 +21,8 @@ pub struct Continuity {
     pub promoted_at: Option<Instant>,
     /// The last known size of the previous process's append-only file, or 0.
     pub former_aof_bytes: u64,
+    /// Whether the previous process last had a replica without an address, such as a keeper.
+    pub had_stream_reader: bool,
 }
 
 impl InstanceInfo {
@@ -51,6 +53,7 @@ impl Continuity {
             Some((before, _)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
                 self.former_aof_bytes = before.aof_bytes;
+                self.had_stream_reader = before.acking_replicas.anonymous > 0;
                 self.streamed.take_if(|_| before.role == Role::Primary);
             }
             Some((before, read_at)) => self.on_same_process(before, read_at, info, now),

@@ -278,6 +278,14 @@ impl Relay {
         self.watched.remove(key);
     }
 
+    /// Records a client's write on either side.
+    pub(super) fn note_write(&mut self, write: &WriteCommand) {
+        for touch in &write.touches {
+            self.unwatch(&touch.key);
+            self.fill.note_access(touch);
+        }
+    }
+
     /// Schedules a copy of the watched keys that still differ without a write in between, and
     /// returns them. Each one indicates a bug.
     pub fn repair(&mut self, mut differing: Vec<Bytes>) -> Vec<Bytes> {

@@ -156,7 +156,7 @@ impl Relay {
     /// `expiry` is the expiry time of the key of a partial write, if it is known.
     fn take_write(&mut self, write: &WriteCommand, expiry: Option<KeyExpiry>, end: u64) {
         self.count_if_straddled(write, end);
-        write.keys().for_each(|key| self.unwatch(key));
+        self.note_write(write);
         self.add_rival(write, expiry, end);
         if end <= self.first[1].applied {
             // An earlier relay has applied this write, but may have stopped before it checked for conflicts.

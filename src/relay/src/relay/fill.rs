@@ -3,11 +3,11 @@
 //! A scanned key is done once the follower's stream shows its copy, or its name among the unsettled keys. Most keys are not being written,
 //! and never become unsettled.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use cfgserver_model::pools::is_relay_key;
-use cfgserver_model::writes::WriteCommand;
+use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand};
 
 use super::Relay;
 use super::outbox::QUEUED_MS_MAX;
@@ -54,6 +54,8 @@ pub(super) struct Fill {
     /// The congestion window, in requests.
     window: usize,
     fastest_ms: u64,
+    /// Keys whose values on the follower are about to be saved, unless a client replaces them first.
+    unreplaced: BTreeSet<Bytes>,
 }
 
 impl Fill {
@@ -71,6 +73,13 @@ impl Fill {
             request_keys: FIRST_REQUEST_KEYS,
             window: REQUESTS_MIN,
             fastest_ms: u64::MAX,
+            unreplaced: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn note_access(&mut self, touch: &KeyTouch) {
+        if touch.part == KeyPart::Whole && touch.resets() {
+            self.unreplaced.remove(&touch.key);
         }
     }
 
@@ -115,6 +124,16 @@ impl Relay {
     /// Returns the progress of the last fill, whose end the follower may not have got yet. Its scan begins there once the relay [wants keys](Self::wants_keys).
     pub fn fill_checkpoint(&self) -> &FillCheckpoint {
         &self.fill.checkpoint
+    }
+
+    /// Begins to watch whether clients replace these keys, which differ between the sides.
+    pub fn watch_replacements(&mut self, keys: impl IntoIterator<Item = Bytes>) {
+        self.fill.unreplaced = keys.into_iter().collect();
+    }
+
+    /// Whether a client has replaced a watched key. Its former value is then not lost, whatever the fill does.
+    pub fn was_replaced(&self, key: &[u8]) -> bool {
+        !self.fill.unreplaced.contains(key)
     }
 
     /// Unsettles the keys that an earlier relay of this fill has copied over a write which it had not read yet.

@@ -148,6 +148,9 @@ impl Relay {
                 continue;
             }
             self.rivals.add_touch(touch, end);
+            if write.reach != WriteDependency::Own {
+                self.rivals.entry(key, end).linked = end;
+            }
             if previous.replace(key) == Some(key) {
                 continue;
             }

@@ -360,7 +360,7 @@ impl Relay {
                 return;
             }
         };
-        write.keys().for_each(|key| self.unwatch(key));
+        self.note_write(write);
         let timed = write.touches.iter().filter(|touch| touch.part == KeyPart::Time);
         timed.for_each(|touch| self.expire_if_held(&touch.key));
         let overlaps = write.touches.iter().map(|touch| (touch, self.applied.overlap(touch, self.judged)));

@@ -227,6 +227,9 @@ impl SyncProgress {
         let Some(percent) = self.keys.saturating_mul(100).checked_div(self.total) else {
             return String::new();
         };
+        if self.keys == 0 {
+            return ", 0 % done".to_owned();
+        }
         let left = cfgserver_model::text::format_duration(self.left_ms.max(1_000));
         format!(", {} % done, about {left} left", percent.min(99))
     }

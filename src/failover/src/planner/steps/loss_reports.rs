@@ -75,7 +75,14 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
     } else {
         "it restarted with less data, and no replica could take over"
     };
-    report(builder, unknown_loss(builder, (builder.group.primary, &suspect.run_id), why))
+    let primary = builder.group.primary;
+    let was_kept = builder.sighting(primary).is_some_and(|seen| seen.continuity.had_stream_reader);
+    let why = if builder.input.fleet.is_joined(&builder.group.name) && !was_kept {
+        format!("{why}; {}", WriteLoss::UNKEPT)
+    } else {
+        why.to_owned()
+    };
+    report(builder, unknown_loss(builder, (primary, &suspect.run_id), &why))
 }
 
 /// Returns the report on a primary whose file has made it a replica of `master`. Redis resyncs at once, whichever

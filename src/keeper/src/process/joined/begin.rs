@@ -144,7 +144,8 @@ pub(super) async fn start_relay(
     let (mut start, [feed, other_feed]) = open_streams(keeper, pair, wish, checkpoint, &mut seen, number, gaps).await?;
     let (decider, follower) = (start.decider, 1 - start.decider);
     let begins_fill = start.marks[follower].filling != FillMode::No && !start.resumes_fill;
-    if begins_fill && start.checkpoint.is_repeated && checkpoint.is_none() {
+    let is_own_fill = checkpoint.zip(seen[follower].found.mark.as_ref()).is_some_and(|(own, mark)| own.is_of(mark));
+    if begins_fill && start.checkpoint.is_repeated && !is_own_fill {
         let now = keeper.clock.now();
         if now.since(*gaps.checkpoint.get_or_insert(now)) < FILL_HANDOVER_MS {
             return Err(RelayStopReason::Fault("waiting for the keeper that began the initial sync".to_owned()));

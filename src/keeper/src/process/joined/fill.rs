@@ -91,6 +91,11 @@ impl KeyScanner<'_> {
         Ok(())
     }
 
+    fn drop_replaced(&self, suspects: &mut Overwritten) {
+        let relay = lock(&self.shared.relay);
+        suspects.retain(|key, _| !relay.was_replaced(key));
+    }
+
     /// Saves the follower's values that the initial sync is about to overwrite.
     async fn save_differing(
         &self,
@@ -99,6 +104,7 @@ impl KeyScanner<'_> {
         is_for_absent: bool,
     ) -> Result<(), RelayStopReason> {
         let mut suspects = overwritten(both, keys, is_for_absent).await?;
+        lock(&self.shared.relay).watch_replacements(suspects.keys().cloned());
         // A key also differs while a write to it is on its way.
         for _ in 0..RECHECKS_MAX {
             if suspects.is_empty() {
@@ -108,6 +114,7 @@ impl KeyScanner<'_> {
             tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
             let keys: Vec<Bytes> = suspects.keys().cloned().collect();
             let before = std::mem::replace(&mut suspects, overwritten(both, &keys, is_for_absent).await?);
+            self.drop_replaced(&mut suspects);
             if suspects.iter().all(|(key, digest)| before.get(key) == Some(digest)) {
                 break;
             }

@@ -349,6 +349,40 @@ fn a_restart_whose_writes_all_come_back_is_not_listed() {
 }
 
 #[test]
+fn a_restart_that_loses_writes_while_the_keeper_is_down_is_listed() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.wait_running();
+    regions.keepers[NJ].kill();
+    regions.call(NJ, &["SET", "cart", "a book"]);
+    wait_until("the node has seen the write", FAILOVER, || {
+        let cached = regions.node.call(&["SENTINEL", "INFO-CACHE", &Regions::group(NJ)]).to_string();
+        cached.contains("connected_slaves:0") && cached.contains("keys=2")
+    });
+    regions.instances[NJ][0].kill();
+    regions.instances[NJ][0].restart_empty();
+    wait_until("it is listed", FAILOVER, || regions.run(&["lost"]).1.contains("no keeper was connected"));
+}
+
+#[test]
+fn a_write_that_the_other_region_has_moved_to_another_key_is_listed() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.call(BJ, &["SADD", "today", "first"]);
+    regions.wait_equal();
+    regions.cut();
+    regions.call(NJ, &["SADD", "today", "second"]);
+    // Writes are ordered by time only if they are further apart than the keepers' clocks resolve.
+    std::thread::sleep(Duration::from_secs(3));
+    regions.call(BJ, &["RENAME", "today", "yesterday"]);
+    regions.call(BJ, &["SET", "today", "closed"]);
+    std::thread::sleep(Duration::from_millis(1_500));
+    regions.mend();
+    regions.wait_equal();
+    wait_until("it is listed", SOON, || regions.run(&["lost"]).1.contains("1 write"));
+}
+
+#[test]
 #[ignore = "scripts/test --all"]
 fn writes_that_are_too_large_to_deliver_after_a_power_cut_are_counted_and_saved() {
     let Some(lab) = Lab::open() else { return };
