@@ -135,8 +135,12 @@ impl EventHub {
         let before = self.shared.board.state();
         let around = StateTransition { before: &before, after: state.as_ref().unwrap_or(&before) };
         let publication = render(events, around);
+        let render_if_needed =
+            || self.shared.has_outside.load(Ordering::Relaxed).then(|| render_outside(events, around));
+        let outside = render_if_needed();
         let mut queues = self.shared.lock();
-        let outside = self.shared.has_outside.load(Ordering::Relaxed).then(|| render_outside(events, around));
+        // The first subscriber of the outside port may have come meanwhile.
+        let outside = outside.or_else(render_if_needed);
         let outside = outside.as_ref().unwrap_or(&publication);
         let has_events = !publication.events().is_empty() || !outside.events().is_empty();
         if has_events {

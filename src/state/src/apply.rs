@@ -42,7 +42,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
             _ => durability::check(state, touched.groups.iter().filter_map(|id| state.group(*id))),
         }
         .and_then(|()| durability::check_pending_splits(state, &entry.command))
-        .and_then(|()| outside::check(&before, state, &touched))
+        .and_then(|()| outside::check(&before, state, &entry.command, &touched))
         .map(|()| outcome)
     });
     let result = result.and_then(|outcome| match invariants::check(state, &touched) {

@@ -68,7 +68,8 @@ impl FleetChange {
         let groups = self.groups.values().map(|group| &group.own);
         let applied = self.applied.values().map(|applied| &applied.own);
         let file = self.file.iter().map(|file| &file.defaults);
-        let own = groups.chain(applied).chain(file).chain(self.pool_settings.values());
+        let halves = self.splits.values().flat_map(BTreeMap::values).map(|split| &split.own);
+        let own = groups.chain(applied).chain(halves).chain(file).chain(self.pool_settings.values());
         let changed = self.settings.values().flat_map(|own| &own.settings);
         let settings = own.flat_map(|own| &own.settings).chain(changed);
         let configs = || self.pools.values().filter_map(|pool| pool.config.as_ref());

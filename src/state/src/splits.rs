@@ -167,6 +167,7 @@ pub(super) fn cut_over(
     failover::record(&mut new, twin.address, proof, None);
     (new.hosts, new.epoch, new.config_epoch) = (hosts, group.epoch, group.epoch);
     new.histories.clone_from(&group.histories);
+    crate::outside::keep_own(&mut new);
     durability::split(group, &mut new);
     let steps = new.replicas().map(|(address, _)| (*address, ReconfStep::Waiting)).collect::<BTreeMap<_, _>>();
     new.failover = Some(Failover {
@@ -200,10 +201,11 @@ pub(super) fn cut_over(
     Ok(())
 }
 
-/// Returns the settings that a new half takes from its source group: credentials, connection settings and the protection of confirmed
+/// Returns the settings that a new half takes from its source group: credentials, connection settings, who owns `redis.conf`, and the protection of confirmed
 /// writes, unless the fleet file sets others for the new group in `own`.
 pub fn kept_settings(group: &Group, own: &SettingOverrides) -> Vec<&'static SettingSpec> {
-    const KEPT: [&str; 8] = [
+    const KEPT: [&str; 9] = [
+        "config-rewrite",
         "outside-addresses",
         "auth-user",
         "auth-pass",

@@ -11,7 +11,7 @@ use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{BUSY_DOWN_AFTER, CONFIRMING_REPLICAS, OUTSIDE};
-use cfgserver_model::{HostPort, StartReport, StartRole};
+use cfgserver_model::{HostPort, OutsideAddresses, StartReport, StartRole};
 use cfgserver_redis::LinkError;
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use tokio::sync::Notify;
@@ -262,8 +262,23 @@ impl<'a> Nodes<'a> {
             Err(refusal) if self.outside == OptionalSetting::Untried => {
                 warn!(target: LOG, "the nodes refuse the outside address, trying again until they accept it: {refusal}");
                 self.outside = OptionalSetting::Refused;
+                // A change of leader must not take away an address that is right.
+                if ErrorReplyKind::of(&refusal) == ErrorReplyKind::Generic {
+                    self.release_outside_addresses().await?;
+                }
             }
             Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Gives up the former addresses, which no longer lead here. The instance that has the new one may be waiting for them.
+    async fn release_outside_addresses(&mut self) -> anyhow::Result<()> {
+        let config = self.config;
+        for (name, value) in config.settings.iter().filter(|setting| is_outside_address(setting)) {
+            let Ok(mut addresses) = OutsideAddresses::parse(value) else { continue };
+            addresses.0.values_mut().for_each(String::clear);
+            _ = self.change(&["SENTINEL", "SET", config.group.as_str(), name, &addresses.to_string()]).await?;
         }
         Ok(())
     }

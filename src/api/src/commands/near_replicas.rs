@@ -10,7 +10,7 @@ use cfgserver_state::sentinel::ReplicaEntry;
 
 use crate::commands::Session;
 use crate::commands::reads::strictest_rules;
-use crate::view::View;
+use crate::view::{ListenerMode, View};
 
 /// Keeps only the entries in the client's region, provided that one of them can serve reads.
 ///
@@ -53,7 +53,8 @@ pub(super) fn keep_near(
 
 /// Returns the region that a client connects from; empty if unknown.
 fn region_of_client<'a>(session: &Session, view: &'a View<'_>, regions: Regions<'a>) -> &'a str {
-    let Some(ip) = session.peer_ip() else { return "" };
+    // A NAT hides the address of a client outside.
+    let Some(ip) = session.peer_ip().filter(|_| session.listener_mode() != ListenerMode::Outside) else { return "" };
     let region = regions.of_ip(ip);
     if !region.is_empty() || !ip.is_loopback() {
         return region;

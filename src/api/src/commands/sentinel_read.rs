@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cfgserver_failover::planner::failover_blocker;
 use cfgserver_model::resp::{Reply, encode_each};
-use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Role, Sighting};
+use cfgserver_model::{Address, Group, GroupName, HostName, HostPort, Instant, Role, Sighting, parse_outside_address};
 use cfgserver_protocol::PeerStatus;
 use cfgserver_state::scripts::{JobState, PendingScript};
 use cfgserver_state::sentinel::errors::{self, ThresholdMissed};
@@ -156,15 +156,27 @@ pub(super) fn check_quorum(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
 
 /// Handles IS-MASTER-DOWN-BY-ADDR like a Sentinel that is not asked for a vote. The nodes of this
 /// cluster do not vote through this command.
-pub(super) fn is_master_down(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+pub(super) fn is_master_down(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let (Some(port), Some(_)) = (parse_integer(&args[3]), parse_integer(&args[4])) else {
         return Err(Reply::error(errors::NOT_AN_INTEGER));
     };
     let host = String::from_utf8_lossy(&args[2]);
-    let asked = Address::parse(&host, &port.to_string()).ok();
+    let outside = primary_outside(session, view, &host, port);
+    let asked = outside.or_else(|| Address::parse(&host, &port.to_string()).ok());
     let down =
         asked.or_else(|| primary_named(view, &host, port)).is_some_and(|address| sees_primary_down(view, address));
     Ok(Effect::Reply(Reply::Array(vec![Reply::Integer(i64::from(down)), Reply::bulk("*"), Reply::Integer(0)])))
+}
+
+/// Returns the address of the primary with this outside address, for a client of the outside port.
+fn primary_outside(session: &Session, view: &View<'_>, host: &str, port: i64) -> Option<Address> {
+    if session.listener_mode() != ListenerMode::Outside {
+        return None;
+    }
+    let asked = HostPort { host: host.to_owned(), port: u16::try_from(port).ok()? };
+    let asked = parse_outside_address(&asked.to_string()).ok()?;
+    let group = view.state.groups().find(|group| group.outside_address(group.primary).as_ref() == Some(&asked))?;
+    Some(group.primary)
 }
 
 /// Returns the address of the primary with this host name and port.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::ring::RingConfig;
-use cfgserver_model::{Event, EventKind, FailoverStage, Lineage, Setting, SettingOverrides, SplitCandidate, Timestamp};
+use cfgserver_model::{
+    Event, EventKind, FailoverStage, Lineage, OutsideAddresses, Setting, SettingOverrides, SplitCandidate, Timestamp,
+};
 use cfgserver_state::{
     Command, FleetChange, HalfData, LEVEL, MembersChange, PlannedWorkChange, PoolChange, Rejection, SplitChange,
     SwitchProof,
@@ -38,6 +40,12 @@ fn command(change: FleetChange) -> Command {
 
 /// Server t of group g is to get group n, whose instances 4 and 5 have copied g.
 fn splitting() -> TestedState {
+    let mut world = copying();
+    world.done(split_off(SettingOverrides::default()));
+    world
+}
+
+fn copying() -> TestedState {
     let mut world = TestedState::with_group();
     world.done(Command::Raise { level: LEVEL });
     world.done(Command::Set { name: name("g"), settings: vec![Setting::AuthUser("watcher".to_owned())] });
@@ -45,13 +53,17 @@ fn splitting() -> TestedState {
     let members = [4, 5].map(|port| (at(port), member(port))).into();
     world.done(Command::Learn { group, on, members });
     world.done(command(apply("p", 0, &[("s", "g"), ("t", "g")])));
+    world
+}
+
+fn split_off(own: SettingOverrides) -> Command {
     let split = Split {
         from: name("g"),
         servers: BTreeSet::from([server("t")]),
         kin: BTreeSet::from([name("g"), name("n")]),
         instances: vec![at(4), at(5)],
         quorum: 2,
-        own: SettingOverrides::default(),
+        own,
         names: 0,
         since: Timestamp(0),
         version: 0,
@@ -59,11 +71,10 @@ fn splitting() -> TestedState {
         stage: SplitStage::Copying,
         histories: BTreeMap::new(),
     };
-    world.done(command(FleetChange {
+    command(FleetChange {
         splits: BTreeMap::from([(pool(), BTreeMap::from([(name("n"), split)]))]),
         ..FleetChange::default()
-    }));
-    world
+    })
 }
 
 fn open(world: &TestedState) -> Command {
@@ -287,4 +298,35 @@ fn both_halves_keep_confirming_replicas_and_know_which_instances_have_a_minimum(
     let configured = |group| world.group(group).durability.clone().unwrap().configured.clone();
     assert_eq!(configured("g"), BTreeSet::from([at(1), at(2)]));
     assert_eq!(configured("n"), BTreeSet::from([at(1), at(4)]), "either half can take the former primary back");
+}
+
+fn outside(pairs: &[(u16, &str)]) -> Setting {
+    let pairs: Vec<String> = pairs.iter().map(|(port, outside)| format!("{}={outside}", at(*port))).collect();
+    Setting::Outside(OutsideAddresses::parse(&pairs.join(",")).unwrap())
+}
+
+#[test]
+fn a_new_half_keeps_its_own_outside_addresses_and_leaves_the_files_alone_too() {
+    let mut world = splitting();
+    let settings = vec![outside(&[(2, "gate:2"), (4, "gate:4")]), Setting::ConfigRewrite(false)];
+    world.done(Command::Set { name: name("g"), settings });
+    world.done(open(&world));
+    world.done(complete(&world));
+    let config = world.group("n").config;
+    assert_eq!(Setting::Outside(config.outside), outside(&[(4, "gate:4")]));
+    assert!(!config.rewrites_config);
+}
+
+#[test]
+fn a_taken_outside_address_is_refused_when_a_split_begins_and_not_at_its_cutover() {
+    let mut world = copying();
+    let own = |address| SettingOverrides { settings: vec![outside(&[(4, address)])], ..SettingOverrides::default() };
+    let set = |address| Command::Set { name: name("g"), settings: vec![outside(&[(2, address)])] };
+    world.done(set("gate:2"));
+    let why = world.refused(split_off(own("gate:2"))).to_string();
+    assert!(why.contains("To free it: cfgserver group set g "), "{why}");
+    world.done(split_off(own("gate:4")));
+    assert!(matches!(world.refused(set("gate:4")), Rejection::Conflict(_)));
+    world.done(open(&world));
+    world.done(complete(&world));
 }
