@@ -11,7 +11,7 @@ use cfgserver_io::lock;
 use cfgserver_model::{DurationMs, Instant, NodeId, Timestamp};
 use cfgserver_protocol::{Write, WriteReply};
 use cfgserver_raft::consensus::RaftHandle;
-use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyReport, ProxyRequest, ProxyUpdate};
+use cfgserver_state::proxies::{KnownProxies, ObservedProxy, ProxyReport, ProxyRequest, ProxyUpdate, Subscribers};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -30,6 +30,9 @@ const FILE: &str = "CFGSERVER.proxies";
 struct SavedProxies {
     at: Timestamp,
     proxies: Vec<ObservedProxy>,
+    /// Only these show that a BDRP has not subscribed again after all nodes have lost power.
+    #[serde(default, skip_serializing_if = "Subscribers::is_empty")]
+    subscribers: Subscribers,
 }
 
 /// Guard that keeps a connected Sentinel-aware proxy listed until it is dropped.
@@ -103,14 +106,20 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
 /// Periodically saves the known proxies in the data directory, until the node stops.
 pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     let mut is_faulty = false;
+    let mut last_subscribers = announced_subscribers(&board);
     loop {
         clock.sleep_until_tick(REPORT_INTERVAL).await;
+        let subscribers = announced_subscribers(&board);
+        if subscribers != last_subscribers {
+            lock(&board.known_proxies).mark_unsaved();
+            last_subscribers.clone_from(&subscribers);
+        }
         let Some(proxies) = lock(&board.known_proxies).take_unsaved(clock.now()) else {
             continue;
         };
         let (saved, at) = (dir.clone(), clock.wall());
         // Use a blocking thread: a hung disk must not keep the node from stopping.
-        let save = move || directory_file::put(&saved, FILE, &SavedProxies { at, proxies });
+        let save = move || directory_file::put(&saved, FILE, &SavedProxies { at, proxies, subscribers });
         let fault = match tokio::task::spawn_blocking(save).await {
             Ok(Err(error)) => Some(error),
             _ => None,
@@ -125,10 +134,18 @@ pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
     }
 }
 
+/// Returns the nodes that have subscribers according to the last leader, with those.
+fn announced_subscribers(board: &Board) -> Subscribers {
+    let mut subscribers = lock(&board.registry).announced_subscribers().clone();
+    subscribers.retain(|_, of_node| !of_node.is_empty());
+    subscribers
+}
+
 /// Loads the proxies that were saved before a restart.
 pub(super) fn restore(board: &Board, dir: &std::path::Path, clock: Clock) {
     match directory_file::get::<SavedProxies>(dir, FILE) {
-        Ok(Some(SavedProxies { at, proxies })) => {
+        Ok(Some(SavedProxies { at, proxies, subscribers })) => {
+            lock(&board.registry).note_subscribers(&subscribers);
             let age_ms = clock.wall().0.saturating_sub(at.0);
             lock(&board.known_proxies).restore(proxies, age_ms, clock.now());
         }

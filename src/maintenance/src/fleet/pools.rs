@@ -70,7 +70,8 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     splits::before_splits(draft, &mut config);
     let outrunning = (draft.input.proxies_with_newer_ring)(pool, wanted);
     let parts_with_more = splits::add_servers(draft, pool, wanted);
-    if config == **present && outrunning.is_empty() && !parts_with_more {
+    let ignored = splits::add_ignored_proxies(draft, pool);
+    if config == **present && outrunning.is_empty() && !parts_with_more && ignored.is_empty() {
         return;
     }
     if (&config.servers, &config.rules) != (&present.servers, &present.rules)
@@ -86,6 +87,9 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
     let mut values = pools::differences(&pool.desired_config(), wanted);
     if values.is_empty() && !outrunning.is_empty() {
         values.push(ValueChange::new("ring", "the proxies' ring".to_owned(), "the file's ring".to_owned()));
+    }
+    for proxy in ignored {
+        values.push(ValueChange::new("split", format!("waits for {proxy}"), "ignores it".to_owned()));
     }
     let (old, new) = (present.ring(), config.ring());
     let share = ring::moved_fraction(old, new, |one, other| present.servers[one].group == config.servers[other].group);

@@ -143,6 +143,18 @@ pub(super) fn before_splits(draft: &FleetPlanDraft<'_>, config: &mut PoolConfig)
     }
 }
 
+/// Adds to running splits the proxies that the request ignores: a proxy may connect after a split has begun. Returns their names.
+pub(super) fn add_ignored_proxies(draft: &mut FleetPlanDraft<'_>, pool: &Pool) -> BTreeSet<String> {
+    let ignored: BTreeSet<String> = draft.request.ignore_proxy.iter().cloned().collect();
+    let mut added = BTreeSet::new();
+    for (name, split) in pool.splits.iter().filter(|(_, split)| !ignored.is_subset(&split.ignored_proxies)) {
+        added.extend(ignored.difference(&split.ignored_proxies).cloned());
+        let splits = draft.change.splits.entry(pool.name.clone()).or_default();
+        splits.entry(name.clone()).or_insert_with(|| split.clone()).ignored_proxies.extend(ignored.clone());
+    }
+    added
+}
+
 /// Adds to pending splits the servers that the file has since assigned to their new groups. Returns
 /// whether there are any.
 pub(super) fn add_servers(draft: &mut FleetPlanDraft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {

@@ -163,7 +163,7 @@ impl KnownProxies {
         })
     }
 
-    /// Schedules another save after a failed one.
+    /// Schedules another save.
     pub fn mark_unsaved(&mut self) {
         self.is_unsaved = true;
     }

@@ -201,6 +201,21 @@ fn everything_that_speaks_against_a_split_is_said_at_once() {
 }
 
 #[test]
+fn a_proxy_that_connects_during_a_split_can_be_ignored() {
+    let mut cluster = cluster();
+    let file = request(&fleet("modula", &[S1, S2, NEW1, NEW2]));
+    cluster.apply_request(&file);
+    cluster.old_proxies.insert("10.9.0.1".to_owned(), Fork::Bdrp);
+    let ignoring = FleetRequest { ignore_proxy: vec!["10.9.0.1".to_owned()], ..file };
+    let (plan, _) = cluster.plan(&ignoring);
+    assert!(plan.mind.iter().any(|line| line.starts_with("Keys are lost if proxy 10.9.0.1")), "{plan:?}");
+    cluster.apply_request(&ignoring);
+    let splits = &cluster.state.pool("p").unwrap().splits;
+    assert_eq!(splits.values().filter(|split| split.ignored_proxies.contains("10.9.0.1")).count(), 2);
+    assert_eq!(cluster.plan(&ignoring).0.changes, []);
+}
+
+#[test]
 fn a_group_whose_failover_is_off_is_not_split_after_a_clock_jump() {
     let mut cluster = cluster();
     cluster.turn_failover_off_after_clock_jump("p-s1");
