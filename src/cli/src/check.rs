@@ -43,7 +43,9 @@ impl ConfigDraft {
         };
         match candidates.look_up() {
             Lookup::Found(id) => self.with_id(id),
-            Lookup::NoNetwork(_) | Lookup::Missing | Lookup::Ambiguous => bail!("{}", candidates.mismatch),
+            Lookup::NoNetwork(_) | Lookup::UnknownName | Lookup::Missing | Lookup::Ambiguous => {
+                bail!("{}", candidates.mismatch)
+            }
         }
     }
 }

@@ -31,7 +31,9 @@ pub(crate) enum Lookup {
     Found(NodeId),
     /// DNS does not answer, or no entry has a route.
     NoNetwork(io::Error),
-    /// The network works, and no entry leads to this host.
+    /// No entry leads to this host, and DNS does not know some of them. A host may register its name late.
+    UnknownName,
+    /// The network works, and every entry leads to another host.
     Missing,
     Ambiguous,
 }
@@ -82,10 +84,14 @@ impl Candidates {
         let mut dns_error = None;
         let mut route_error = None;
         let mut has_route = false;
+        let mut has_unknown_name = false;
         for (id, peer) in &self.entries {
             let addresses = match peer.to_string().to_socket_addrs() {
                 Ok(addresses) => addresses,
-                Err(error) if net::is_unknown_host(&error) => continue,
+                Err(error) if net::is_unknown_host(&error) => {
+                    has_unknown_name = true;
+                    continue;
+                }
                 Err(error) => {
                     dns_error = Some(error);
                     continue;
@@ -104,6 +110,7 @@ impl Candidates {
             ([id], _, _) => Lookup::Found(*id),
             ([], Some(error), _) => Lookup::NoNetwork(error),
             ([], None, Some(error)) if !has_route => Lookup::NoNetwork(error),
+            ([], None, _) if has_unknown_name => Lookup::UnknownName,
             ([], None, _) => Lookup::Missing,
             _ => Lookup::Ambiguous,
         }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{Address, Group, InstanceInfo, InstanceSetup, InstanceSetups, Sighting};
 
-use crate::planner::{PromotionRisk, is_full, promotion_risk};
+use crate::planner::{FleetLookup, PromotionRisk, is_full, promotion_risk};
 
 /// What clients would suffer after a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Harm {
     RefusesWrites,
-    RefusesClients,
+    FailsClients,
     LacksUsers,
 }
 
@@ -46,7 +46,12 @@ const ROWS: [(&str, Row); 9] = [
 ];
 
 /// Returns the differences of all successors. What is unknown of either side is not compared.
-pub fn compare(group: &Group, seen: &BTreeMap<Address, Sighting>, setups: &InstanceSetups) -> Vec<Difference> {
+pub fn compare(
+    fleet: &dyn FleetLookup,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    setups: &InstanceSetups,
+) -> Vec<Difference> {
     let unknown = InstanceSetup::default();
     let side = |address: Address| {
         Some(Side {
@@ -58,7 +63,7 @@ pub fn compare(group: &Group, seen: &BTreeMap<Address, Sighting>, setups: &Insta
     for address in group.successors() {
         if let (Some(primary), Some(next)) = (side(group.primary), side(address)) {
             for (topic, row) in ROWS {
-                found.extend(row(&Pair { group, seen, setups, address, topic, primary, next }));
+                found.extend(row(&Pair { fleet, group, seen, setups, address, topic, primary, next }));
             }
         }
     }
@@ -72,6 +77,7 @@ struct Side<'a> {
 }
 
 struct Pair<'a> {
+    fleet: &'a dyn FleetLookup,
     group: &'a Group,
     seen: &'a BTreeMap<Address, Sighting>,
     setups: &'a InstanceSetups,
@@ -88,6 +94,10 @@ impl Pair<'_> {
 
     fn problem(&self, harm: Harm, text: String) -> Difference {
         Difference { harm: Some(harm), ..self.note(text) }
+    }
+
+    fn is_remote(&self, address: Address) -> bool {
+        self.fleet.are_apart(self.group.primary, address)
     }
 
     /// Releases differ in their bundled modules, and in how they list the same rights.
@@ -120,24 +130,28 @@ fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
     };
     let text = match risk {
         PromotionRisk::Memory { .. } if can_evict(pair.next.info) => {
-            format!("{risk}, so it would evict keys after a failover. Raise its maxmemory")
+            format!(
+                "{risk}, so it would evict keys after a failover, which the primary never does. Raise its maxmemory"
+            )
         }
         PromotionRisk::Memory { .. } => {
             format!("{risk}, so it would refuse writes after a failover. Raise its maxmemory")
         }
         _ => risk.to_string(),
     };
-    // Among replicas of one priority, a failover prefers one without such a risk.
+    // Among replicas of one priority, a failover prefers one without such a risk, but does not leave the region for that.
     let priority = |address: &Address| pair.group.members.get(address).and_then(|member| member.priority);
     let mut all = pair
         .group
         .successors()
         .filter(|address| priority(address) <= priority(&pair.address))
+        .filter(|address| pair.is_remote(pair.address) || !pair.is_remote(*address))
         .filter_map(|address| pair.seen.get(&address)?.last_info.as_deref());
     if all.any(|other| other.is_streaming() && refusal(other).is_none()) {
         return Some(pair.note(text));
     }
-    Some(pair.problem(Harm::RefusesWrites, text))
+    let evicts = matches!(risk, PromotionRisk::Memory { .. }) && can_evict(pair.next.info);
+    Some(pair.problem(if evicts { Harm::FailsClients } else { Harm::RefusesWrites }, text))
 }
 
 fn eviction_policy(pair: &Pair<'_>) -> Option<Difference> {
@@ -175,7 +189,7 @@ fn max_clients(pair: &Pair<'_>) -> Option<Difference> {
         "has maxclients {own}, so after a failover it would refuse some of the primary's {}. Raise its maxclients",
         count(primary.clients, "client")
     );
-    Some(pair.problem(Harm::RefusesClients, text))
+    Some(pair.problem(Harm::FailsClients, text))
 }
 
 fn databases(pair: &Pair<'_>) -> Option<Difference> {
@@ -191,7 +205,7 @@ fn databases(pair: &Pair<'_>) -> Option<Difference> {
     let text = format!(
         "has databases {own}, but the primary has keys in database {used}. Set \"databases {primary}\" and restart it"
     );
-    Some(pair.problem(Harm::RefusesClients, text))
+    Some(pair.problem(Harm::FailsClients, text))
 }
 
 fn modules(pair: &Pair<'_>) -> Option<Difference> {
@@ -208,7 +222,7 @@ fn modules(pair: &Pair<'_>) -> Option<Difference> {
     let text = format!(
         "{text}, so their commands would fail after a failover. Add loadmodule to its redis.conf, and restart it"
     );
-    Some(pair.problem(Harm::RefusesClients, text))
+    Some(pair.problem(Harm::FailsClients, text))
 }
 
 fn tls(pair: &Pair<'_>) -> Option<Difference> {
@@ -224,7 +238,7 @@ fn tls(pair: &Pair<'_>) -> Option<Difference> {
     } else {
         return None;
     };
-    Some(pair.problem(Harm::RefusesClients, text.to_owned()))
+    Some(pair.problem(Harm::FailsClients, text.to_owned()))
 }
 
 fn min_replicas(pair: &Pair<'_>) -> Option<Difference> {
@@ -233,7 +247,14 @@ fn min_replicas(pair: &Pair<'_>) -> Option<Difference> {
     }
     // INFO shows only that there is a minimum.
     let needed = pair.next.setup.min_replicas.unwrap_or(1).max(1);
-    let left = pair.group.replicas().filter(|(_, member)| member.quarantine.is_none()).count() as u64 - 1;
+    // A replica behind a bridge in another region confirms nothing to the primary.
+    let is_direct = |address: Address| {
+        !pair.fleet.are_apart(pair.address, address)
+            || pair.group.bridge_for(address, |address| pair.fleet.region(address)).is_none()
+    };
+    let others =
+        pair.group.replicas().filter(|(address, member)| **address != pair.address && member.quarantine.is_none());
+    let left = others.filter(|(address, _)| is_direct(**address)).count() as u64;
     if needed <= left {
         return None;
     }

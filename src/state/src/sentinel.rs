@@ -21,7 +21,7 @@ pub use info::{GroupLines, InfoLayout, InfoText, SentinelSection, is_safe_for_se
 pub use instance::{
     ENTRY_BYTES, FailoverHold, FieldSelection, NodeEntry, PrimaryEntry, RenderTime, ReplicaEntry, node_role_name,
 };
-pub use warnings::{MISSING_USERS, config_denied, warnings, warnings_without_users};
+pub use warnings::{MISSING_USERS, config_denied, unsupervised_instance, warnings, warnings_without_users};
 
 /// The Redis version whose Sentinel is emulated.
 pub const REDIS_VERSION: &str = "7.0.15";

@@ -46,12 +46,22 @@ fn a_new_node_waits_for_its_address_and_one_with_data_needs_none() {
 }
 
 #[test]
+fn a_node_with_data_starts_while_dns_does_not_answer() {
+    let Some(lab) = lab_with_networks() else { return };
+    let serve = "serve --listen 0.0.0.0:26379 --peers node.invalid --data-dir data";
+    boot(&lab, "waiting", serve, "waiting for an address and DNS");
+    boot(&lab, "first", &format!("{serve} --node-id 1"), "cluster bootstrapped");
+    let second = boot(&lab, "second", serve, "serving");
+    assert!(second.contains("node id taken from the data directory"), "{second}");
+}
+
+#[test]
 fn a_new_node_whose_host_has_another_address_fails_at_once() {
     let Some(lab) = lab_with_networks() else { return };
     let setup = "ip link add one type veth peer name two; ip address add 192.0.2.9/24 dev one; ip link set one up";
     let (code, text) = shown(&on_new_host(&lab, setup, SERVE).output().unwrap());
     assert!(
-        code == 70 && text.contains("cannot tell which of the peers") && !text.contains("waiting"),
+        code == 1 && text.contains("cannot tell which of the peers") && !text.contains("waiting"),
         "{code}: {text}"
     );
 }

@@ -102,6 +102,8 @@ fn dry_runs_know_that_the_primary_may_not_hand_over() {
     must(&node, &["group", "add", "orders", &format!("{EAST}:{}", primary.port)]);
     wait_for(&node, &["switchover", "orders", "--dry-run"], 1, "+client|pause");
     wait_for(&node, &["drain", EAST, "--dry-run"], 1, "+client|pause");
+    let (_, forced) = node.run(&["drain", EAST, "--dry-run", "--allow-write-loss"]);
+    assert!(!forced.contains("+client|pause"), "{forced}");
 }
 
 #[test]

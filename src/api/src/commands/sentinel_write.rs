@@ -13,7 +13,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::DebugPeriod;
 use cfgserver_model::{Address, Group, GroupName, Host, HostName, Setting};
 use cfgserver_protocol::{FailoverOptions, MonitorByHostName, Write, WriteError, WriteReply};
-use cfgserver_state::sentinel::{config_denied, errors};
+use cfgserver_state::sentinel::{config_denied, errors, unsupervised_instance};
 use cfgserver_state::{Command, CommandOutcome, Rejection};
 
 use crate::commands::client::parse_integer;
@@ -217,8 +217,7 @@ fn check_config_access(view: &View<'_>, name: &GroupName, settings: &[Setting]) 
     why.map_or(Ok(()), |why| Err(errors::refused(why)))
 }
 
-/// Refuses to combine `confirming-replicas` with `config-rewrite no` while only some instances are under `cfgserver run`. The state
-/// machine knows only whether any has been.
+/// Refuses to combine `confirming-replicas` with `config-rewrite no` while only some instances are under `cfgserver run`.
 fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Reply> {
     let Some(group) = view.state.group_named(name.as_str()).filter(|group| group.is_supervised) else {
         return Ok(());
@@ -230,12 +229,7 @@ fn check_start_fences(view: &View<'_>, name: &GroupName, settings: &[Setting]) -
     if !config.needs_supervision() || group.config.needs_supervision() {
         return Ok(());
     }
-    match view.knowledge.setups(group).iter().find(|(_, setup)| setup.is_unsupervised) {
-        Some((address, _)) => Err(errors::refused(format!(
-            "group {name}: confirming-replicas needs config-rewrite yes, because {address} is not under cfgserver run"
-        ))),
-        None => Ok(()),
-    }
+    unsupervised_instance(view.knowledge, group).map_or(Ok(()), |why| Err(errors::refused(why)))
 }
 
 /// Returns an effect that submits a write to the leader and replies as Sentinel does.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::text::{count_are, format_duration, shell};
-use cfgserver_model::{Address, DurationMs, Group, Sighting, Verdict};
+use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, LinkState, Role, Sighting, Verdict};
 
 use super::findings::finding;
 use super::{Finding, StatusInput, down_since};
@@ -15,6 +15,8 @@ const STILL_LISTED_MS: DurationMs = 5_000;
 pub(super) enum DownCause {
     /// The instance replies to `PING` with this error code.
     Replies(String),
+    /// The recorded primary replies, as a replica.
+    WrongRole,
     /// The instance replicates, so it runs.
     ListedOnline,
     NoSignOfLife,
@@ -29,18 +31,32 @@ impl DownCause {
         if code.len() > 1 && code != "TLS" && code.bytes().all(|byte| byte.is_ascii_uppercase()) {
             return Self::Replies(code.to_owned());
         }
+        let is_replica = sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Replica);
+        let still_replies = sighting.link == LinkState::Connected
+            && matches!(sighting.verdict, Verdict::Down { since } if sighting.ok_reply_at >= since);
+        if address == group.primary && is_replica && still_replies {
+            return Self::WrongRole;
+        }
         let lists_it = |source: &Sighting| {
             let is_fresh = source.verdict == Verdict::Up
                 && source.last_info_at >= Some(sighting.ok_reply_at.plus(STILL_LISTED_MS));
-            is_fresh
-                && source.last_info.as_ref().is_some_and(|info| {
-                    group.acknowledged_offset(info, address).is_some()
-                        && info.acking_replicas.all > 0
-                        && !info.unresponsive_replicas.contains(&address)
-                })
+            is_fresh && source.last_info.as_ref().is_some_and(|info| acknowledges(group, address, info))
         };
         if seen.values().any(lists_it) { Self::ListedOnline } else { Self::NoSignOfLife }
     }
+}
+
+/// Whether a source's INFO shows recent acknowledgements of a replica.
+fn acknowledges(group: &Group, replica: Address, source: &InstanceInfo) -> bool {
+    if group.acknowledged_offset(source, replica).is_none() || source.acking_replicas.all == 0 {
+        return false;
+    }
+    if group.hosts.contains_key(&replica) {
+        // The parsed INFO names silent replicas only by address, so all listed ones must be acknowledging.
+        let named = source.acking_replicas.all - source.acking_replicas.anonymous;
+        return named as usize >= source.replicas.len() + source.named_replicas.len();
+    }
+    !source.unresponsive_replicas.contains(&replica)
 }
 
 pub(super) struct DownInstance<'a> {
@@ -77,6 +93,11 @@ impl<'a> DownInstance<'a> {
                 ", replies MISCONF because it cannot save. Free disk space, or make its dir writable, then send it BGSAVE".to_owned()
             }
             DownCause::Replies(code) => format!(", replies {code}. See its log"),
+            DownCause::WrongRole => format!(
+                ", but it runs as a replica. If no failover follows, promote a member: cfgserver failover {}. If you have added the group by \
+                 a replica's address, remove it and add it by the primary's",
+                shell::operand(&group.name)
+            ),
             DownCause::ListedOnline => format!(
                 ", but its primary lists it as online. Check its bind, the firewall, and replica-announce-ip and -port. If it is a sync tool, \
                  or is not meant to be reached: {remove}"

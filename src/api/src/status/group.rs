@@ -178,7 +178,7 @@ impl GroupStatus {
         // Only the primary's quarantine needs a warning: a replica's is shown as the reason in its row.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
         let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
-        let mut differences = successors::compare(group, &seen, &disputes::setups(sources, group));
+        let mut differences = successors::compare(sources.state, group, &seen, &disputes::setups(sources, group));
         differences.retain(|difference| difference.harm.is_none());
         Self {
             source: sources.source(),

@@ -7,8 +7,7 @@ use cfgserver_failover::successors::{self, Difference, Harm};
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::text::{count_with_verb, format_duration, shell};
 use cfgserver_model::{
-    Address, DurationMs, Group, GroupMode, GroupName, RequiredCommand, Role, SetupFault, Sighting, Verdict,
-    WriteRefusal, means_own_host,
+    Address, DurationMs, Group, GroupMode, GroupName, Role, SetupFault, Sighting, Verdict, WriteRefusal, means_own_host,
 };
 
 use super::drains::is_downtime_expected;
@@ -219,7 +218,7 @@ impl<'a> Incident<'a> {
             );
             add(IncidentKind::LoopbackAddress, Some(address), text);
         }
-        let differences = successors::compare(group, seen, &setups);
+        let differences = successors::compare(sources.state, group, seen, &setups);
         found.extend(differences.into_iter().map(|difference| Self::of_difference(name, difference)));
         found
     }
@@ -228,7 +227,7 @@ impl<'a> Incident<'a> {
         let Difference { successor, topic, harm, text } = difference;
         let kind = match harm {
             Some(Harm::RefusesWrites) => IncidentKind::WouldRefuseWrites,
-            Some(Harm::RefusesClients) => IncidentKind::WouldRefuseClients,
+            Some(Harm::FailsClients) => IncidentKind::WouldRefuseClients,
             Some(Harm::LacksUsers) => IncidentKind::MissingUsers,
             None => IncidentKind::SuccessorDiffers,
         };
@@ -286,11 +285,9 @@ fn is_unmanaged(sources: &StatusInput<'_>, group: &Group) -> bool {
     // Only this node's own probe looks for Sentinels.
     let has_looked = sources.sightings.sighting(group.id, group.primary).is_some_and(|own| {
         let since = own.watched_since.max(own.continuity.ready_at).max(own.role_since);
-        own.verdict == Verdict::Up && sources.now.since(since) >= SENTINELS_FOUND_MS
+        own.verdict == Verdict::Up && own.shows_sentinels && sources.now.since(since) >= SENTINELS_FOUND_MS
     });
-    let refused = sources.sightings.refused(group).remove(&group.primary).unwrap_or_default();
-    let is_blind = refused.iter().any(|command| RequiredCommand::FOR_SENTINELS.contains(command));
-    has_looked && !is_blind && sources.sightings.foreign_sentinels(group.id, sources.now).is_empty()
+    has_looked && sources.sightings.foreign_sentinels(group.id, sources.now).is_empty()
 }
 
 /// Whether a primary is reported as refusing writes because of `maxclients`.

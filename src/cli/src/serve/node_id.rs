@@ -31,7 +31,7 @@ pub(super) async fn settle(draft: ConfigDraft, store: &dyn Store) -> anyhow::Res
     match tokio::time::timeout(CHECK_TIMEOUT, look_up(candidates)).await {
         // The start refuses the data of another node.
         Ok(Ok(Lookup::Found(id))) => return draft.with_id(id),
-        Ok(Ok(Lookup::Missing)) if !draft.config.listen.ip().is_unspecified() => bail!(missing(candidates)),
+        Ok(Ok(Lookup::Missing)) if !draft.config.listen.ip().is_unspecified() => bail!(transient_mismatch(candidates)),
         _ => {}
     }
     let config = draft.with_id(node)?;
@@ -47,8 +47,8 @@ async fn look_up(candidates: &Candidates) -> anyhow::Result<Lookup> {
     Ok(tokio::task::spawn_blocking(move || candidates.look_up()).await?)
 }
 
-/// Probably a typo, so the node fails at once. After this kind of error the service is restarted, in case a second interface is late.
-fn missing(candidates: &Candidates) -> io::Error {
+/// Probably a typo, so the node fails at once. After this kind of error the service is restarted, in case a record in DNS is late.
+fn transient_mismatch(candidates: &Candidates) -> io::Error {
     io::Error::new(io::ErrorKind::AddrNotAvailable, candidates.mismatch.clone())
 }
 
@@ -58,8 +58,8 @@ async fn await_network(candidates: &Candidates) -> anyhow::Result<NodeId> {
         let reason = match look_up(candidates).await? {
             Lookup::Found(id) => return Ok(id),
             Lookup::NoNetwork(reason) => reason,
-            Lookup::Missing => bail!(missing(candidates)),
-            Lookup::Ambiguous => bail!("{}", candidates.mismatch),
+            Lookup::UnknownName => bail!(transient_mismatch(candidates)),
+            Lookup::Missing | Lookup::Ambiguous => bail!("{}", candidates.mismatch),
         };
         if !has_waited {
             warn!(target: "cfgserver::app", %reason, "cannot tell which of the peers is this node yet, waiting for an address and DNS");

@@ -81,8 +81,8 @@ pub(super) struct OpenProbeConnection {
     pub(super) heard: bool,
     /// The number of Sentinels was requested and not answered yet.
     pub(super) counts_sentinels: bool,
-    /// The instance refuses to list its clients.
-    pub(super) hides_sentinels: bool,
+    /// When the instance last refused to list its clients.
+    pub(super) hid_sentinels_at: Option<Instant>,
     /// When the instance's save points were last requested.
     pub(super) save_points_asked_at: Option<Instant>,
     /// The folder of the instance's current process was requested.

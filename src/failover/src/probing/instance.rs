@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use cfgserver_model::replies::{
-    ConnectionRefusal, is_access_error, is_maxclients_error, is_not_ready_error, parse_info, sentinel_subscribers,
-    with_rename_hint,
+    ConnectionRefusal, is_access_error, is_maxclients_error, is_not_ready_error, is_temporary_error, parse_info,
+    sentinel_subscribers, with_rename_hint,
 };
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSettings};
@@ -42,6 +42,8 @@ const AUTH_PAUSE_MS: DurationMs = 1_000;
 const PROMPT_CLOSE_MS: DurationMs = 500;
 /// Maximum number of pending INFO requests: the periodic one, and one requested meanwhile.
 const INFOS_MAX: u8 = 2;
+/// A forbidden request fills the instance's ACL log, but an operator may grant it without closing any connection.
+const DENIED_PAUSE_MS: DurationMs = 300_000;
 
 /// The I/O-free state machine that probes one instance: it takes events, and emits actions for its
 /// task to execute.
@@ -409,8 +411,9 @@ impl InstanceProbe {
         if now >= self.info_at
             && let Some(open) = self.connection(main).open()
         {
-            let (infos, sentinels) = (open.infos, !open.hides_sentinels && !open.counts_sentinels);
-            if infos < INFOS_MAX {
+            let is_denied = open.hid_sentinels_at.is_some_and(|at| now.since(at) < DENIED_PAUSE_MS);
+            let sentinels = !is_denied && !open.counts_sentinels;
+            if open.infos < INFOS_MAX {
                 self.send(main, ProbeRequest::Info, turn);
                 if sentinels && self.detector.rules().recorded_role == Role::Primary {
                     self.send(main, ProbeRequest::Sentinels, turn);
@@ -669,13 +672,17 @@ impl InstanceProbe {
             Reply::Array(items) if matches!(items.get(1), Some(Reply::Integer(count)) if *count > 0) => {
                 self.send(slot, ProbeRequest::SentinelList, turn);
             }
-            // Do not ask again on this connection: a forbidden request only fills the instance's log.
-            Reply::Error(_) => {
-                if let Some(open) = self.connection(slot).open() {
-                    open.hides_sentinels = true;
+            Reply::Array(_) => self.sighting.shows_sentinels(true),
+            Reply::Error(text) => {
+                self.sighting.shows_sentinels(false);
+                if !is_temporary_error(text)
+                    && let Some(open) = self.connection(slot).open()
+                {
+                    open.hid_sentinels_at = Some(turn.now);
                 }
             }
             Reply::Bulk(list) => {
+                self.sighting.shows_sentinels(true);
                 let group = self.context.group.id;
                 let hello = |id, ip| SentinelHello { group, id, address: Address { ip, port: 0 } };
                 let found = sentinel_subscribers(list).into_iter().map(|watcher| hello(watcher.id, watcher.ip));
@@ -835,7 +842,8 @@ impl InstanceProbe {
             && let Some(open) = self.connection(main).open()
         {
             // A renamed command needs no reconnect, so keep the connection and the state that depends on it.
-            (open.hides_sentinels, open.has_asked_dir) = (false, false);
+            open.hid_sentinels_at = None;
+            open.has_asked_dir = false;
             turn.actions.push(ProbeAction::RenameCommands(main));
             self.ping_at = now;
             self.info_at = now;

@@ -97,6 +97,10 @@ impl SightingBuilder {
         self.changed |= put(&mut self.sighting.has_save_points, has_save_points);
     }
 
+    pub(super) fn shows_sentinels(&mut self, is_shown: bool) {
+        self.changed |= put(&mut self.sighting.shows_sentinels, is_shown);
+    }
+
     pub(super) fn dir(&mut self, dir: DataDir) {
         self.changed |= put(&mut self.sighting.dir, dir);
     }

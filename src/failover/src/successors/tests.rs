@@ -3,8 +3,9 @@ use std::sync::Arc;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::testing::{ADDRESSES, group, member};
+use cfgserver_state::State;
 
-use super::Harm::{RefusesClients, RefusesWrites};
+use super::Harm::{FailsClients, RefusesWrites};
 use super::*;
 
 /// Compares the only replica with its primary. Each has these words as lines of INFO, and as settings.
@@ -27,7 +28,7 @@ fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
         };
         setups.insert(address, Arc::new(InstanceSetup::read(&InstanceSetup::NAMES.map(reply), None)));
     }
-    compare(&group, &seen, &setups)
+    compare(&State::default(), &group, &seen, &setups)
 }
 
 #[test]
@@ -40,14 +41,14 @@ fn a_difference_is_a_problem_only_if_the_present_clients_would_fail() {
         (cache, "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=0", "policy", Some(RefusesWrites)),
         (cache, "maxmemory:1000 maxmemory_policy:volatile-lru db0:keys=9,expires=9", "policy", None),
         ("maxmemory:1000 maxmemory_policy:allkeys-lru", "maxmemory:1000", "policy", None),
-        ("maxclients:900 connected_clients:300", "maxclients:100", "maxclients", Some(RefusesClients)),
+        ("maxclients:900 connected_clients:300", "maxclients:100", "maxclients", Some(FailsClients)),
         ("maxclients:900 connected_clients:30", "maxclients:100", "maxclients", None),
-        ("databases:16 db4:keys=1", "databases:4", "databases", Some(RefusesClients)),
+        ("databases:16 db4:keys=1", "databases:4", "databases", Some(FailsClients)),
         ("databases:16 db3:keys=1", "databases:4", "databases", None),
-        ("module:name=bf,ver=1", "", "(bf)", Some(RefusesClients)),
+        ("module:name=bf,ver=1", "", "(bf)", Some(FailsClients)),
         ("module:name=bf,ver=1 redis_version:8.2.0", "", "(bf)", None),
-        ("tls-port:1", "tls-port:0", "tls-port", Some(RefusesClients)),
-        ("tls-port:1 tls-replication:no", "tls-port:2 tls-replication:yes", "tls-replication", Some(RefusesClients)),
+        ("tls-port:1", "tls-port:0", "tls-port", Some(FailsClients)),
+        ("tls-port:1 tls-replication:no", "tls-port:2 tls-replication:yes", "tls-replication", Some(FailsClients)),
         ("", "min_slaves_good_slaves:0", "min-replicas-to-write 1", Some(RefusesWrites)),
     ] {
         let found = differences(primary, replica, 100);
@@ -62,4 +63,27 @@ fn a_replica_with_more_or_with_unknown_settings_does_not_differ() {
     for replica in ["maxmemory:9000 maxclients:900 databases:16 tls-port:1 module:name=bf", ""] {
         assert_eq!(differences(primary, replica, 100), []);
     }
+}
+
+#[test]
+fn a_replica_in_another_region_does_not_stand_in_for_a_full_one_at_home() {
+    struct Regions;
+    impl FleetLookup for Regions {
+        fn region(&self, address: Address) -> &str {
+            if address == ADDRESSES[2] { "west" } else { "east" }
+        }
+    }
+    let mut group = group();
+    let mut seen = BTreeMap::new();
+    for (address, words) in
+        ADDRESSES.into_iter().zip(["role:master", "role:slave maxmemory:1000 used_memory:999", "role:slave"])
+    {
+        group.members.insert(address, member("a"));
+        let text = format!("run_id:a master_link_status:up {words} ").replace(' ', "\r\n");
+        let last_info = parse_info(text.as_bytes()).ok().map(Arc::new);
+        seen.insert(address, Sighting { last_info, ..Sighting::default() });
+    }
+    let harm = |fleet: &dyn FleetLookup| compare(fleet, &group, &seen, &InstanceSetups::new())[0].harm;
+    assert_eq!(harm(&State::default()), None);
+    assert_eq!(harm(&Regions), Some(RefusesWrites));
 }

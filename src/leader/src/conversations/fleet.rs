@@ -141,6 +141,7 @@ fn make_plan(
             foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
             config_denied: cfgserver_state::sentinel::config_denied(sightings, group),
+            unsupervised: cfgserver_state::sentinel::unsupervised_instance(sightings, group),
         }
     };
     let proxies =

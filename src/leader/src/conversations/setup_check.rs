@@ -53,7 +53,7 @@ pub async fn check_setup(
     let hidden = setups.iter().filter(|(_, setup)| setup.login.is_none());
     faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
     let mut sentences = SetupFault::describe_all(name, &faults);
-    for difference in successors::compare(&group, &seen, &setups) {
+    for difference in successors::compare(&*context.state(), &group, &seen, &setups) {
         sentences.push(format!("{} {}", difference.successor, difference.text));
     }
     sentences.extend(warnings_without_users(&group, usize::MAX, context.sightings()));

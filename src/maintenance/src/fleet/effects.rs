@@ -37,6 +37,12 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
         {
             draft.refuse(RefusalCode::Invalid, &[&group.name], vec![why]);
         }
+        if group.config.needs_supervision()
+            && !before.config.needs_supervision()
+            && let Some(why) = (draft.input.instance)(before, before.primary).unsupervised
+        {
+            draft.refuse(RefusalCode::Invalid, &[&group.name], vec![why]);
+        }
         for (place, row) in TABLE.iter().enumerate().filter(|(_, row)| differs(row, before, group)) {
             let (from, to) = (text(row, &before.config), text(row, &group.config));
             match cause(draft, &after, before, group, row) {

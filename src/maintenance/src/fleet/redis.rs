@@ -38,6 +38,8 @@ pub struct InstancePlanInfo {
     pub needs_upgrade: bool,
     /// Why the instance's group cannot have `confirming-replicas`.
     pub config_denied: Option<String>,
+    /// Why the group cannot have it together with `config-rewrite no`.
+    pub unsupervised: Option<String>,
 }
 
 impl InstancePlanInfo {

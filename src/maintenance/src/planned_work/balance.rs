@@ -107,7 +107,7 @@ pub fn check_balance(
         *counts.entry(group.primary.ip).or_default() += 1;
         let sightings = seen.sightings(group.id);
         let look = GroupView::new(state, group, &sightings, times, now);
-        match candidates(look, seen.foreign_sentinel(group.id)) {
+        match candidates(look, seen) {
             Ok(others) => {
                 movable.push(Movable { group: PrimaryOwner::Group(group.id), primary: group.primary, others })
             }
@@ -173,9 +173,9 @@ pub fn check_balance(
 }
 
 /// Returns the replicas that are eligible to become the primary, or why the primary must stay.
-fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Address>, String> {
+fn candidates(look: GroupView<'_>, seen: &dyn FleetObservations) -> Result<Vec<Address>, String> {
     let (state, group) = (look.state, look.group);
-    check_group(look, foreign)?;
+    check_group(look, seen)?;
     let mut fit = look.successors().eligible;
     let home = state.region(group.primary);
     fit.retain(|address| may_lead(state, group, *address) && state.region(*address) == home);

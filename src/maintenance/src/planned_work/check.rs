@@ -235,9 +235,16 @@ impl DrainCheck<'_> {
 
     /// Checks that the nodes may send what a switchover needs.
     fn permissions(&mut self, group: &Group, seen: &dyn FleetObservations) {
-        if self.takes_away(group, group.primary)
-            && let Some(why) = RequiredCommand::switchover_blocker(group, &seen.refused(group))
-        {
+        if !self.takes_away(group, group.primary) {
+            return;
+        }
+        let refused = seen.refused(group);
+        let blocker = if self.request.write_loss {
+            RequiredCommand::promotion_blocker(group, &refused)
+        } else {
+            RequiredCommand::switchover_blocker(group, &refused)
+        };
+        if let Some(why) = blocker {
             self.note(DrainBlockerKind::LeftAlone, &group.name, why);
         }
     }

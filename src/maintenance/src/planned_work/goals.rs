@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, ClockReading, DurationMs, GroupId, Timestamp};
+use cfgserver_model::{ClockReading, DurationMs, GroupId, RequiredCommand, Timestamp};
 use cfgserver_state::State;
 
 use super::instances::GroupView;
@@ -48,11 +48,10 @@ pub(super) fn move_blockers(
     MoveBlockers { refused, on_hold }
 }
 
-/// Checks whether a placement goal may move a group's primary. `foreign` is a foreign Sentinel that
-/// monitors the group.
-pub(super) fn check_group(look: GroupView<'_>, foreign: Option<Address>) -> Result<(), String> {
+/// Checks whether a placement goal may move a group's primary.
+pub(super) fn check_group(look: GroupView<'_>, seen: &dyn FleetObservations) -> Result<(), String> {
     let (state, group) = (look.state, look.group);
-    if let Some(why) = group_wait_reason(group, foreign, look.times.wall) {
+    if let Some(why) = group_wait_reason(group, seen.foreign_sentinel(group.id), look.times.wall) {
         return Err(why.to_string());
     }
     if PlacementGoal::highest_priority(state, group).is_some_and(|wish| !matches!(wish, PlacementGoal::Spread(_))) {
@@ -63,5 +62,5 @@ pub(super) fn check_group(look: GroupView<'_>, foreign: Option<Address>) -> Resu
     if info.is_some_and(|info| !info.release.supports_write_pause()) {
         return Err("Redis before 6.2 cannot pause writes".to_owned());
     }
-    Ok(())
+    RequiredCommand::switchover_blocker(group, &seen.refused(group)).map_or(Ok(()), Err)
 }

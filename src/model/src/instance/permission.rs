@@ -50,10 +50,6 @@ impl RequiredCommand {
     );
     pub const CONFIG_GET: Self =
         Self::new("CONFIG GET", "CONFIG GET timeout", Some("nothing is known of min-replicas-to-write before a drain"));
-    const CLIENT_LIST: Self = Self::new("CLIENT LIST", "CLIENT LIST", None);
-    const NUMSUB: Self = Self::new("PUBSUB NUMSUB", "PUBSUB NUMSUB", None);
-    /// What the nodes need to be sure that no Sentinel is connected. Without `MULTI`, nothing is known of the other two.
-    pub const FOR_SENTINELS: [Self; 3] = [Self::CLIENT_LIST, Self::NUMSUB, Self::MULTI];
     /// What the leader needs on a primary with `confirming-replicas`.
     pub const FOR_MINIMUM: [Self; 2] = [Self::CONFIG_GET, Self::CONFIG_SET];
 
@@ -66,10 +62,10 @@ impl RequiredCommand {
         Self::CONFIG_SET,
         Self::CONFIG_GET,
         Self::new("CLIENT UNPAUSE", "CLIENT UNPAUSE", None),
-        Self::CLIENT_LIST,
+        Self::new("CLIENT LIST", "CLIENT LIST", None),
         Self::new("CLIENT SETNAME", "CLIENT SETNAME cfgserver", None),
         Self::FAILOVER,
-        Self::NUMSUB,
+        Self::new("PUBSUB NUMSUB", "PUBSUB NUMSUB", None),
         Self::new("SCRIPT KILL", "SCRIPT KILL", None),
     ];
 
@@ -83,8 +79,14 @@ impl RequiredCommand {
                  +client|unpause +failover"
             ));
         }
+        Self::promotion_blocker(group, refused)
+    }
+
+    /// Returns why even a failover would fail, which needs nothing of the primary.
+    pub fn promotion_blocker(group: &Group, refused: &BTreeMap<Address, Vec<Self>>) -> Option<String> {
         let first = group.successors().next()?;
-        let all_deny = group.successors().all(|address| denies(address, Self::SLAVEOF));
+        let denies = |address: Address| refused.get(&address).is_some_and(|all| all.contains(&Self::SLAVEOF));
+        let all_deny = group.successors().all(denies);
         all_deny
             .then(|| format!("{first} denies the nodes SLAVEOF, so it cannot be promoted. Grant their user +slaveof"))
     }

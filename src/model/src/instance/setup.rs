@@ -211,8 +211,13 @@ impl SetupFault {
         setups: &InstanceSetups,
     ) -> Vec<(Address, Self)> {
         let mut faults = Vec::new();
-        // Logins fail as a consequence, and advice about `masterauth` would mislead.
-        let ignores_password = setups.values().any(|setup| setup.ignored_password().is_some());
+        // Advice about `masterauth` would mislead if a login fails because its source ignores `requirepass`.
+        let is_consequence = |fault: &Self| match fault {
+            Self::Login { fault: LoginFault::Unneeded | LoginFault::Rejected, source } => {
+                setups.get(source).is_some_and(|setup| setup.ignored_password().is_some())
+            }
+            _ => false,
+        };
         for (address, member) in &group.members {
             if member.quarantine.is_some() {
                 continue;
@@ -220,9 +225,12 @@ impl SetupFault {
             let checked = setups.get(address).and_then(|setup| setup.refusal);
             if let Some(refusal) = seen.get(address).and_then(Sighting::refusal).or(checked) {
                 faults.push((*address, Self::Refuses(refusal)));
-            } else if let Some(fault) = setups.get(address).and_then(|setup| setup.ignored_password()) {
+                continue;
+            }
+            if let Some(fault) = setups.get(address).and_then(|setup| setup.ignored_password()) {
                 faults.push((*address, fault));
-            } else if !ignores_password && let Some(fault) = Self::of_login(group, *address, setups) {
+            }
+            if let Some(fault) = Self::of_login(group, *address, setups).filter(|fault| !is_consequence(fault)) {
                 faults.push((*address, fault));
             }
         }

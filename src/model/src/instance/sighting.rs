@@ -312,6 +312,8 @@ pub struct Sighting {
     pub busy_since: Option<Instant>,
     /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
     pub has_save_points: Option<bool>,
+    /// The instance has answered the last question about the Sentinels among its clients.
+    pub shows_sentinels: bool,
     /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.
     pub denies_config: bool,
     /// The reply of the current process to `CONFIG GET dir`.

@@ -221,6 +221,6 @@ fn setups_differ(board: &Board, group: &Group) -> bool {
     let setups = board.setups(group);
     let cannot_log_in = |address: &Address| SetupFault::of_login(group, *address, &setups).is_some();
     let ignores_password = setups.values().any(|setup| setup.ignored_password().is_some());
-    let differences = successors::compare(group, &board.of_members(group), &setups);
+    let differences = successors::compare(&*board.state(), group, &board.of_members(group), &setups);
     ignores_password || group.members.keys().any(cannot_log_in) || differences.iter().any(|one| one.harm.is_some())
 }

@@ -373,6 +373,8 @@ fn settings_that_hold_failovers_back_are_shown_and_are_no_problem() {
 fn an_observed_group_without_sentinels_is_a_problem() {
     let mut fleet = fleet();
     fleet.set("orders-server001", Setting::Mode(GroupMode::Observe));
+    assert!(fleet.status().problems.is_empty(), "the node may not look for Sentinels");
+    fleet.seen("orders-server001", Role::Primary).shows_sentinels = true;
     assert_eq!(fleet.status().problems[0].kind, "unmanaged");
 }
 

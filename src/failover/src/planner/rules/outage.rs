@@ -23,6 +23,8 @@ pub(crate) enum Remedy {
     Promote(Address, RunId),
     /// Make this process of the recorded primary a master again.
     Reinstate(RunId),
+    /// Adopt the master from which the recorded primary replicates.
+    AdoptSource(Address),
     /// Correct the record: another member already is the primary, or has the group's data.
     Correct(Correction),
     /// Only an operator can name the primary.
@@ -54,7 +56,7 @@ pub(crate) fn before_selection(facts: &Facts<'_>) -> Option<Decision<Remedy>> {
     }
     // The Down votes may predate a manual switch, so adopt that switch instead of failing over.
     let master = adoption::followed_by_primary(facts)?;
-    Some(adopt(Case::FollowsMaster, master))
+    Some(Case::FollowsMaster.so(Remedy::AdoptSource(master)))
 }
 
 fn under_backoff(facts: &Facts<'_>, held_ms: DurationMs) -> Decision<Remedy> {
@@ -62,7 +64,7 @@ fn under_backoff(facts: &Facts<'_>, held_ms: DurationMs) -> Decision<Remedy> {
         return Case::DemotedWithData.so(Remedy::Reinstate(run_id));
     }
     match adoption::copied_by_primary(facts) {
-        Some(master) => adopt(Case::FollowsMaster, master),
+        Some(master) => Case::FollowsMaster.so(Remedy::AdoptSource(master)),
         None => Case::Backoff.so(Remedy::BackOff(held_ms)),
     }
 }
@@ -74,7 +76,7 @@ pub(crate) fn with_selection(facts: &Facts<'_>, selection: &Selection) -> Decisi
     if (selection.chosen.is_none() || has_waited(facts.group))
         && let Some(master) = adoption::promoted_by_hand(facts)
     {
-        return adopt(Case::PromotedByHand, master);
+        return Case::PromotedByHand.so(Remedy::Correct(Correction::Adopt(master)));
     }
     if let Some((candidate, run_id)) = &selection.chosen {
         return match awaits_primary_until(facts.input, facts.state, *candidate, facts.now) {
@@ -86,13 +88,9 @@ pub(crate) fn with_selection(facts: &Facts<'_>, selection: &Selection) -> Decisi
         return Case::DemotedWithData.so(Remedy::Reinstate(run_id));
     }
     match adoption::copied_by_primary(facts) {
-        Some(master) => adopt(Case::FollowsMaster, master),
+        Some(master) => Case::FollowsMaster.so(Remedy::AdoptSource(master)),
         None => selection.case().so(Remedy::AwaitCandidate),
     }
-}
-
-fn adopt(case: Case, master: Address) -> Decision<Remedy> {
-    case.so(Remedy::Correct(Correction::Adopt(master)))
 }
 
 /// Whether an attempt to fail over has already ended without a switch in this outage.

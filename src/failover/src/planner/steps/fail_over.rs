@@ -59,6 +59,7 @@ fn carry_out(builder: &mut PlanBuilder<'_>, decision: Decision<Remedy>, selectio
             None => open(builder, FailoverKind::Automatic, candidate, run_id),
         },
         Remedy::Reinstate(run_id) => open(builder, FailoverKind::Automatic, builder.group.primary, run_id),
+        Remedy::AdoptSource(master) => adopt_source(builder, master),
         Remedy::Correct(correction) => after_restore::correct(builder, correction),
         Remedy::AwaitOperator => {
             record_members::plan(builder);
@@ -261,9 +262,14 @@ pub(crate) fn adopts_source_of_primary(builder: &mut PlanBuilder<'_>) -> bool {
     };
     builder.note(Case::PrimaryDemoted);
     builder.note(Case::FollowsMaster);
+    adopt_source(builder, master);
+    true
+}
+
+/// A report comes first: after the switch, nothing shows that the member was the primary when it restarted.
+fn adopt_source(builder: &mut PlanBuilder<'_>, master: Address) {
     match loss_reports::primary_restarted_as_replica(builder, master) {
         Some(report) => builder.propose(report),
         None => builder.adopt(master),
     }
-    true
 }

@@ -361,7 +361,7 @@ fn no_script_is_killed_before_busy_down_after() {
 }
 
 #[test]
-fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_is_not_asked_again() {
+fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_is_asked_rarely() {
     let mut bench = bench(1);
     bench.run(15_000, |slot, request| match request {
         Sentinels => Some(Reply::Array(vec![Reply::bulk("channel"), Reply::Integer(2)])),
@@ -376,6 +376,8 @@ fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_i
     };
     bench.run(60_000, refuses);
     assert_eq!(bench.count(Sentinels), 1);
+    bench.run(300_000, well(1));
+    assert!(bench.count(Sentinels) > 1, "the permission may have been granted");
 }
 
 #[test]

@@ -92,7 +92,7 @@ pub fn check_switch(
         }
         let sightings = seen.sightings(group.id);
         let look = GroupView::new(state, group, &sightings, times, now);
-        let to = successor(look, &regions, region, seen.foreign_sentinel(group.id));
+        let to = successor(look, &regions, region, seen);
         match to.and_then(|to| check_settings(look, to, settings)) {
             Ok(to) => {
                 let reason = request.reason.as_str().into();
@@ -153,10 +153,10 @@ fn successor(
     look: GroupView<'_>,
     regions: &Regions<'_>,
     region: &str,
-    foreign: Option<Address>,
+    seen: &dyn FleetObservations,
 ) -> Result<Address, String> {
     let (state, group) = (look.state, look.group);
-    check_group(look, foreign)?;
+    check_group(look, seen)?;
     let there = group.replicas().map(|(address, _)| *address);
     let there: Vec<Address> = there.filter(|address| regions.of_ip(address.ip) == region).collect();
     let data = |address: &Address| {
