@@ -52,7 +52,7 @@ fn without_timeouts(code: &str) -> String {
 
 /// Starts the nodes and a group, each with a password.
 fn start_servers(world: &Lab) -> (Cluster, Group) {
-    let mut cluster = Door::Login.start(world);
+    let (mut cluster, _) = Door::Login.start(world);
     let group = Group::start(world, GROUP, 2);
     cluster.monitor(&group, DOWN_AFTER_MS);
     for member in &group.members {

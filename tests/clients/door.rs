@@ -15,6 +15,8 @@ const OPERATOR: [&str; 2] = ["operator", "password-of-operators"];
 pub(crate) enum Door {
     /// Nothing.
     Open,
+    /// Nothing, on the outside port.
+    Outside,
     /// A user with the rules of `docs/security/authentication.md`. The default user is off.
     Login,
     /// The same, by TLS.
@@ -40,21 +42,33 @@ impl NodeCertificates {
 }
 
 impl Door {
-    /// Starts the nodes.
-    pub(crate) fn start(self, world: &Lab) -> Cluster {
+    /// Starts the nodes. Returns them with the ports that the clients get.
+    pub(crate) fn start(self, world: &Lab) -> (Cluster, Vec<u16>) {
         let mut cluster = Cluster::prepare(world, 3);
+        let mut ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
+        if self == Self::Outside {
+            for (node, port) in cluster.nodes.iter_mut().zip(&mut ports) {
+                *port = world.port();
+                let address = format!("127.0.0.1:{port}");
+                node.add_words(&["--outside-listen", &address, "--outside-address", &address]);
+            }
+        }
         if let Self::Tls(certificates) = self {
             let options: Vec<&str> = certificates.options.iter().map(String::as_str).collect();
             cluster.nodes.iter_mut().for_each(|node| node.add_words(&options));
         }
         cluster.start_all();
-        cluster
+        (cluster, ports)
+    }
+
+    fn needs_login(self) -> bool {
+        matches!(self, Self::Login | Self::Tls(_))
     }
 
     /// Sets the users of the cluster. The test itself is an operator from then on.
     #[track_caller]
     pub(crate) fn close(self, cluster: &Cluster) {
-        if self == Self::Open {
+        if !self.needs_login() {
             return;
         }
         let node = &cluster.nodes[0];
@@ -77,7 +91,7 @@ impl Door {
         if let Self::Tls(certificates) = self {
             command.env("NODES_CA", &certificates.ca);
         }
-        if self != Self::Open {
+        if self.needs_login() {
             command.env("NODES_USER", APPLICATION[0]).env("NODES_PASSWORD", APPLICATION[1]);
         }
     }

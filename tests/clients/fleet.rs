@@ -1,6 +1,6 @@
 //! One cluster, and a group with a running client program for each library.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use cfgserver_test_support::{Cluster, Group, Lab, Node, Redis, SOON, Value, cluster, wait_for, wait_until};
@@ -9,6 +9,7 @@ use crate::door::Door;
 use crate::haproxy::HaProxy;
 use crate::installed::Installed;
 use crate::program::{FOLLOW, Program, Traffic};
+use crate::relay::Relay;
 
 /// `down-after-milliseconds` of all groups.
 const DOWN_AFTER_MS: u64 = 1_000;
@@ -25,6 +26,8 @@ pub(crate) struct ClientRun {
     /// Ports that the client gets: those of the nodes, or those of its proxy.
     ports: Vec<u16>,
     _proxy: Option<HaProxy>,
+    /// The outside address of each member, by its port.
+    pub(crate) gates: BTreeMap<u16, Relay>,
 }
 
 /// The writes of a client since a mark.
@@ -121,8 +124,7 @@ impl Fleet {
             name => installed.command(name).is_some(),
         };
         let clients: Vec<&'static str> = clients.iter().filter(present).copied().collect();
-        let mut cluster = door.start(world);
-        let nodes: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
+        let (mut cluster, nodes) = door.start(world);
         let groups = start_groups(world, &clients);
         monitor(&mut cluster, &groups);
         door.close(&cluster);
@@ -135,9 +137,10 @@ impl Fleet {
                 _ => None,
             };
             let ports = proxy.as_ref().map_or_else(|| nodes.clone(), |proxy| vec![proxy.primary, proxy.replica]);
+            let gates = if door == Door::Outside { open_gates(world, &fleet.cluster, &group) } else { BTreeMap::new() };
             let mut command = fleet.command(name);
             let program = Program::start(name, arguments(&mut command, &group.name, KEY, &ports));
-            fleet.clients.push(ClientRun { name, program, primary: members[0], group, ports, _proxy: proxy });
+            fleet.clients.push(ClientRun { name, program, primary: members[0], group, ports, _proxy: proxy, gates });
         }
         fleet
     }
@@ -277,6 +280,22 @@ fn start_groups(world: &Lab, clients: &[&str]) -> Vec<Group> {
         wait_until("the replicas are in sync", SOON, || group.members[1..].iter().all(|one| one.follows(first)));
     }
     groups
+}
+
+/// Forwards a port to each member, and waits until all nodes give those out.
+fn open_gates(world: &Lab, cluster: &Cluster, group: &Group) -> BTreeMap<u16, Relay> {
+    let gates: BTreeMap<u16, Relay> =
+        group.members.iter().map(|one| (one.port, Relay::start(world, one.port))).collect();
+    let pairs: Vec<String> =
+        gates.iter().map(|(port, gate)| format!("127.0.0.1:{port}=127.0.0.1:{}", gate.port)).collect();
+    assert!(cluster.nodes[0].call(&["SENTINEL", "SET", &group.name, "outside-addresses", &pairs.join(",")]).is_ok());
+    for node in &cluster.nodes {
+        wait_until("the node has all outside addresses", SOON, || {
+            let has_group = node.run(&["group", "show", &group.name]).1.contains(&pairs[0]);
+            has_group && node.run(&["status"]).0 == 0
+        });
+    }
+    gates
 }
 
 fn monitor(cluster: &mut Cluster, groups: &[Group]) {

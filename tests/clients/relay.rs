@@ -1,4 +1,4 @@
-//! A TCP relay in front of a primary, which can withhold the replication stream.
+//! A TCP relay in front of an instance, which stands in for a forwarded port, and can withhold the replication stream.
 //!
 //! A frozen replica would still find the stream in its socket. Behind the relay, the replicas get nothing but keep
 //! acknowledging their old offset, so the primary accepts writes for as long as a test needs.
@@ -23,6 +23,7 @@ pub(crate) struct Relay {
 struct Shared {
     is_closed: AtomicBool,
     is_withholding: AtomicBool,
+    has_carried_writes: AtomicBool,
     /// The bytes that each replica did not get, by the number of its connection.
     withheld: Mutex<BTreeMap<usize, Vec<u8>>>,
 }
@@ -51,6 +52,11 @@ impl Relay {
         self.shared.is_withholding.store(true, Ordering::SeqCst);
     }
 
+    /// Whether a client program has written through the relay.
+    pub(crate) fn has_carried_writes(&self) -> bool {
+        self.shared.has_carried_writes.load(Ordering::SeqCst)
+    }
+
     /// The number of replicas from which a command with this text was withheld.
     pub(crate) fn replicas_missing(&self, text: &str) -> usize {
         let withheld = self.shared.withheld.lock().unwrap();
@@ -74,9 +80,12 @@ fn join(number: usize, client: TcpStream, server: TcpStream, shared: Arc<Shared>
     let (to_client, to_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
     let is_replica = Arc::new(AtomicBool::new(false));
     let saw_psync = Arc::clone(&is_replica);
+    let for_requests = Arc::clone(&shared);
     spawn(move || {
         forward(client, to_server, |request| {
             saw_psync.fetch_or(contains(request, "PSYNC"), Ordering::SeqCst);
+            let is_write = contains(&request.to_ascii_uppercase(), "SADD");
+            for_requests.has_carried_writes.fetch_or(is_write, Ordering::SeqCst);
             true
         });
     });

@@ -4,7 +4,7 @@ use cfgserver_test_support::certificates::Authority;
 use cfgserver_test_support::{Lab, is_long_run};
 
 use crate::door::{Door, NodeCertificates};
-use crate::fleet::Fleet;
+use crate::fleet::{ClientRun, Fleet};
 
 const CLIENTS: &[&str] = &[
     "redis-py",
@@ -80,6 +80,25 @@ fn clients_follow_every_failover() {
         }
         fleet.restore();
     }
+}
+
+#[test]
+fn clients_of_the_outside_port_follow_through_forwarded_ports() {
+    let Some(world) = Lab::open() else { return };
+    let mut fleet = Fleet::start(&world, &["redis-py", "ioredis", "node-redis"], Door::Outside);
+    let mut outside_step = |title: &str, act: fn(&mut Fleet)| {
+        step(&mut fleet, title, act);
+        for client in &fleet.clients {
+            assert!(client.gates[&client.primary].has_carried_writes(), "{title}: {}", client.name);
+        }
+        fleet.restore();
+    };
+    outside_step("discovery", |fleet| fleet.clients.iter_mut().for_each(ClientRun::wait_found));
+    outside_step("primary killed", Fleet::kill_primaries);
+    outside_step("node 1 killed, then a planned failover", |fleet| {
+        fleet.cluster.nodes[0].kill();
+        fleet.fail_over();
+    });
 }
 
 /// By TLS; in long runs also without it.

@@ -4,6 +4,7 @@
 //! commands of a page in their order, and fails when one is left. What the pages say in words, the tests do. Pages that depend on
 //! systemd are followed by `scripts/lib/machines`.
 
+mod cut_off_node;
 mod daily_tasks;
 mod machine;
 mod page;
@@ -23,8 +24,12 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 3] =
-    [("daily-tasks", daily_tasks::follow), ("sentinel", sentinel::follow), ("twemproxy", twemproxy::follow)];
+pub(crate) const ALL: [(&str, fn()); 4] = [
+    ("cut-off-node", cut_off_node::follow),
+    ("daily-tasks", daily_tasks::follow),
+    ("sentinel", sentinel::follow),
+    ("twemproxy", twemproxy::follow),
+];
 
 /// Runs `--guide NAME` in an enclosure of its own.
 pub(crate) fn main(words: &[String]) -> ExitCode {

@@ -50,7 +50,7 @@ pub(crate) fn furnish() {
 }
 
 pub(crate) struct Machine {
-    host: Host,
+    pub(crate) host: Host,
     files: PathBuf,
 }
 

@@ -1,6 +1,6 @@
 //! The outside port: what it answers, and what it refuses.
 
-use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, Value, wait_until};
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, Value, released, wait_until};
 
 /// Returns three nodes that manage `alpha`, and the outside port of the first.
 fn start(lab: &Lab) -> (Cluster, Group, u16) {
@@ -92,4 +92,37 @@ fn the_outside_port_has_the_same_users_and_accepts_no_change() {
         let reply = client.call(&request.split(' ').collect::<Vec<_>>());
         assert!(reply.text().contains("outside-listen"), "{request}: {reply}");
     }
+}
+
+#[test]
+fn a_taken_outside_port_is_named() {
+    let Some(lab) = Lab::open() else { return };
+    let taken = std::net::TcpListener::bind(("127.0.0.1", lab.port())).unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let mut cluster = Cluster::prepare(&lab, 1);
+    let node = &mut cluster.nodes[0];
+    node.add_words(&["--outside-listen", &address]);
+    node.start();
+    assert!(!node.wait_ended(SOON).success());
+    assert!(node.log_text().contains(&address), "{}", node.log_text());
+}
+
+#[test]
+#[ignore = "scripts/test --all"]
+fn no_outside_address_is_stored_while_a_node_of_0_7_0_runs() {
+    let Some((lab, program)) = Lab::open().zip(released("0.7.0")) else { return };
+    let mut cluster = Cluster::prepare(&lab, 3);
+    cluster.nodes[2].run_program(&program);
+    cluster.start_all();
+    let group = Group::start(&lab, "alpha", 1);
+    cluster.monitor(&group, 30_000);
+    let setting = format!("outside-addresses={}=db.example:7001", group.members[0].address());
+    let (code, text) = cluster.nodes[0].run(&["group", "set", "alpha", &setting]);
+    assert_eq!(code, 1, "{text}");
+    eprintln!("{text}");
+
+    cluster.nodes[2].terminate();
+    cluster.nodes[2].run_program(&cfgserver_test_support::program());
+    cluster.nodes[2].start();
+    wait_until("it is accepted", FAILOVER, || cluster.nodes[0].run(&["group", "set", "alpha", &setting]).0 == 0);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, SOON, cfgserver, holds_for, now, shown, wait_for, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, Node, SOON, cfgserver, holds_for, now, shown, wait_for, wait_until};
 
 use super::driver::Proxy;
 use super::history::{Cause, Happening};
@@ -242,6 +242,28 @@ fn a_drain_and_a_removal_name_the_subscribers_of_a_node_even_if_it_has_died_as_t
         std::thread::sleep(std::time::Duration::from_secs(1));
         run(&["switchover", NAMES[0], "--dry-run"]).contains("BDRP on 127.0.0.1 is subscribed to no node")
     });
+}
+
+#[test]
+fn a_bdrp_that_misses_the_restart_of_all_nodes_is_a_problem_until_it_is_dismissed() {
+    let Some(world) = Lab::open() else { return };
+    let mut stage = Stage::open(&world, &NAMES);
+    stage.bdrp_at(stage.ports[0], 600_000);
+    stage.wait_settled();
+    for node in &mut stage.cluster.nodes {
+        let file = node.folder().join("CFGSERVER.proxies");
+        wait_until("the node has saved its subscribers", SOON, || file.exists());
+    }
+    stage.cluster.nodes.iter_mut().for_each(Node::kill);
+    stage.cluster.nodes.iter_mut().for_each(Node::start);
+    let node = &stage.cluster.nodes[1];
+    let status = || {
+        std::thread::sleep(Duration::from_secs(1));
+        node.run(&["status"])
+    };
+    wait_until("status names the remedy", 3 * SOON, || matches!(status(), (2, text) if text.contains("forget-proxy")));
+    assert_eq!(node.run(&["forget-proxy", "127.0.0.1"]).0, 0);
+    wait_until("the problem ends", SOON, || status().0 == 0);
 }
 
 fn wait_many_beats(stage: &Stage, proxy: &Proxy, since: std::time::Instant) {

@@ -204,6 +204,15 @@ impl ConstructedFleet {
         }
     }
 
+    /// All instances of zone a have just been judged down, and no primary was replaced.
+    pub(super) fn lose_first_zone(&mut self) {
+        for ((_, address), sighting) in &mut self.seen {
+            if address.to_string().starts_with("10.1.") {
+                sighting.verdict = Verdict::Down { since: self.now };
+            }
+        }
+    }
+
     /// The primary of a group died so many milliseconds ago, and nothing has replaced it.
     pub(super) fn lose_primary(&mut self, name: &str, ago_ms: DurationMs) {
         let since = self.now.minus(ago_ms).plus(DOWN_AFTER_MS);

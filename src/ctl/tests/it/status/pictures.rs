@@ -420,6 +420,16 @@ fn a_region_that_could_not_take_over_is_a_problem_unless_its_host_is_drained() {
 }
 
 #[test]
+fn a_lost_region_names_the_takeover() {
+    let mut fleet = fleet();
+    fleet.lose_first_zone();
+    fleet.in_regions();
+    let problems = fleet.status().problems;
+    let lost = problems.iter().find(|problem| problem.kind == "lost-region").unwrap();
+    assert!(lost.text.ends_with("cfgserver region takeover nj"), "{lost:?}");
+}
+
+#[test]
 fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     let mut fleet = fleet();
     fleet.in_regions();
