@@ -25,7 +25,8 @@ use cfgserver_model::{DAY_MS, DurationMs};
 pub use forks::{Fork, NETEASE_CANNOT_SPLIT, NodeAbsence, ServerShape, Subscriber, Subscribers};
 pub use known::KnownProxies;
 pub use registry::{
-    AllowlistSupport, ProxyRegistry, ProxyRow, ProxySilence, RunningPool, UNSUBSCRIBED_STATE, UnroutedRow,
+    AllowlistSupport, ProxyRegistry, ProxyRow, ProxySilence, RESUBSCRIBE_MS, RunningPool, UNSUBSCRIBED_STATE,
+    UnroutedRow,
 };
 pub use report::{
     COOLDOWN_MS_MAX, COOLDOWN_PREFIX, HANGS_FLAG, NAMED_FLAG, ObservedProxy, ProxyReport, ProxyRequest, ProxyState,

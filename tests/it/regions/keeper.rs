@@ -251,7 +251,7 @@ fn moves_there_and_back(server: Option<PathBuf>) {
 }
 
 #[test]
-fn a_group_that_speaks_tls_has_a_keeper_with_a_certificate() {
+fn a_group_that_speaks_tls_has_a_keeper_with_a_certificate_and_a_role() {
     let Some(lab) = Lab::open() else { return };
     let authority = Authority::new();
     let files = |name: &str| {
@@ -285,7 +285,11 @@ fn a_group_that_speaks_tls_has_a_keeper_with_a_certificate() {
          [groups.{GROUP}]\ntls = true\ninstances = [\"{EAST}:{}\", \"{WEST}:{}\"]\n",
         ports[0], ports[1]
     ));
-    let keeper = Keeper::start_with(&lab, node, EAST, words("keeper"));
+    let password = lab.folder().join("keeper.password").display().to_string();
+    assert_eq!(node.run(&["user", "add", "keeper", "--role", "keeper", "--password-file", &password]).0, 0);
+    let mut options = words("keeper");
+    options.extend(["--node-user", "keeper", "--node-password-file", &password].map(str::to_owned));
+    let keeper = Keeper::start_with(&lab, node, EAST, options);
     let follows =
         |port: u16| replica.info("master_port") == port.to_string() && replica.info("master_link_status") == "up";
     wait_until("the replica gets its data through the keeper", FAILOVER, || follows(keeper.port));

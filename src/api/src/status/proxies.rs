@@ -200,7 +200,9 @@ impl FleetStatus {
         let untracked = unrouted_finding(&known, "proxy-untracked", |one| !one.fails && !one.group.is_empty());
         let (deaf, unsubscribed): (Vec<&ProxyRow>, Vec<&ProxyRow>) =
             known.iter().filter(|proxy| proxy.unsubscribed).partition(|proxy| proxy.is_deaf());
-        let deaf = deaf_finding(&deaf);
+        let overdue: Vec<&ProxyRow> =
+            deaf.into_iter().filter(|proxy| proxy.silent_ms >= proxies::RESUBSCRIBE_MS).collect();
+        let deaf = deaf_finding(&overdue);
         let text =
             "subscribed to no node, so each failover costs a restart. Check that BDRP's -A and -S name a running node";
         let unsubscribed = finding("proxy-unsubscribed", &unsubscribed, text.to_owned(), "not subscribed");

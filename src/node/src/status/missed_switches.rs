@@ -80,7 +80,7 @@ fn notice(group: &Group, to: Option<Address>, now: Instant) -> MissedSwitch {
             warn!(target: "cfgserver::app", group, %primary, "no leader: answering with the primary that this node sees")
         }
         None => {
-            warn!(target: "cfgserver::app", group, primary = %from, "no leader, and the primary was replaced: withholding its address")
+            warn!(target: "cfgserver::app", group, primary = %from, "no leader, and the primary may have been replaced: withholding its address")
         }
     }
     MissedSwitch { from, to, noticed_at: now }

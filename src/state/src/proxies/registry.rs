@@ -24,6 +24,8 @@ use crate::proxies::{
 
 /// The state of a proxy without an agent that has lost its node, and has not subscribed again.
 pub const UNSUBSCRIBED_STATE: &str = "unsubscribed";
+/// That state is a problem after this time, which covers the restart of a node, and BDRP's default of 10 s between two attempts to connect.
+pub const RESUBSCRIBE_MS: DurationMs = 30_000;
 /// How long a permission to restart lasts. A new leader grants none until those of its predecessor
 /// have expired.
 pub(super) const RESTART_TIMEOUT_MS: DurationMs = 30_000;
@@ -335,10 +337,8 @@ impl ProxyRegistry {
                     _ => None,
                 },
             );
-        let deaf = self
-            .deaf_proxies(subscriptions::LISTED_MS, now)
-            .into_iter()
-            .map(|row| (row.address, ProxySilence::Unsubscribed(row.silent_ms)));
+        let deaf =
+            self.deaf_proxies(now).into_iter().map(|row| (row.address, ProxySilence::Unsubscribed(row.silent_ms)));
         silent.chain(deaf).collect()
     }
 
@@ -498,7 +498,7 @@ impl ProxyRegistry {
             .filter(wanted)
             .filter(|known| !known.is_gone(now) && !matched.contains(known.report.address.as_str()))
             .map(|known| ProxyRow { unsubscribed: known.lacks_subscription(&subscribed), ..known.row(state, now) })
-            .chain(self.deaf_proxies(subscriptions::RESUBSCRIBE_MS, now).into_iter().filter(|_| pool.is_none()))
+            .chain(self.deaf_proxies(now).into_iter().filter(|_| pool.is_none()))
             .collect()
     }
 }

@@ -545,7 +545,10 @@ fn a_bdrp_is_deaf_only_if_it_has_lost_its_node_and_stays_away() {
                 registry.merge(node, if lists_it { bdrp() } else { Vec::new() }, &state, now);
             }
             let expected = is_deaf && now >= Instant(30_000);
-            let is_listed = registry.list(None, &state, now).iter().any(|row| row.state_label() == "unsubscribed");
+            let is_listed = registry
+                .list(None, &state, now)
+                .iter()
+                .any(|row| row.state_label() == "unsubscribed" && row.silent_ms >= RESUBSCRIBE_MS);
             let blocks_moves = registry.unreachable(&BTreeSet::new(), now).contains_key("10.1.9.1");
             assert_eq!(is_listed, expected, "{story}, {now:?}");
             if now >= Instant(15_000) {

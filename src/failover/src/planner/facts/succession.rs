@@ -28,12 +28,16 @@ pub(crate) fn common_source(facts: &Facts<'_>) -> Option<Address> {
     others.all(follows).then_some(master.address)
 }
 
-/// Whether a node's own probes show that another member has been promoted in place of the recorded primary. A node without a
-/// leader has no other evidence of a switch.
+/// Whether a node's own probes show that another member has been promoted in place of the recorded primary, or cannot rule that out after
+/// the primary's process has ended. A node without a leader has no other evidence of a switch.
 pub fn shows_replaced_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
     let info = |address: &Address| info_if_up(seen.get(address)?);
     let primary = info(&group.primary);
     if primary.is_some_and(|primary| primary.primary_link_up && group.upstream_replica(primary).is_some()) {
+        return true;
+    }
+    let has_restarted = primary.zip(group.primary_member()).is_some_and(|(info, member)| member.was_restarted(info));
+    if has_restarted && group.successors().any(|address| seen.get(&address).is_some_and(|its| its.verdict.is_down())) {
         return true;
     }
     let was_seen_promoted = |(address, member): (&Address, &Member)| {
@@ -167,9 +171,28 @@ pub(crate) fn is_behind_keeper(facts: &Facts<'_>, master: Address) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use cfgserver_model::Instant;
     use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
 
     use super::*;
+
+    #[test]
+    fn a_primary_that_has_restarted_is_named_only_while_its_successors_are_in_sight() {
+        let is_named = |process: &str, successor: Verdict| {
+            let mut group = group();
+            group.members = BTreeMap::from([(ADDRESSES[0], member("a")), (ADDRESSES[1], member("b"))]).into();
+            let sighting = |verdict, info| Sighting { verdict, last_info: Some(Arc::new(info)), ..Sighting::default() };
+            let seen = BTreeMap::from([
+                (ADDRESSES[0], sighting(Verdict::Up, healthy_info(process, Role::Primary))),
+                (ADDRESSES[1], sighting(successor, healthy_info("b", Role::Replica))),
+            ]);
+            !shows_replaced_primary(&group, &seen) || proven_primary(&group, &seen) == Some(ADDRESSES[0])
+        };
+        let down = Verdict::Down { since: Instant(0) };
+        assert!(is_named("a", down), "the last node serves a healthy primary");
+        assert!(is_named("restarted", Verdict::Up));
+        assert!(!is_named("restarted", down));
+    }
 
     #[test]
     fn a_replica_that_restarted_as_a_master_is_not_proven_although_its_process_is_on_record() {

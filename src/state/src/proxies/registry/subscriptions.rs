@@ -10,10 +10,8 @@ use cfgserver_model::{DurationMs, Instant, NodeId};
 use super::{ProxyRegistry, ProxyRow, RegisteredProxy};
 use crate::proxies::{Fork, ProxyReport, ProxyState, Subscriber, Subscribers};
 
-/// Covers the restart of a node, and BDRP's default of 10 s between two attempts to connect.
-pub(super) const RESUBSCRIBE_MS: DurationMs = 30_000;
 /// A new leader has the lists of all running nodes by then.
-pub(super) const LISTED_MS: DurationMs = 1_500;
+const LISTED_MS: DurationMs = 1_500;
 
 /// Returns the host of an address. The port of a subscription changes with each connection.
 pub(super) fn host_of(address: &str) -> String {
@@ -166,8 +164,8 @@ impl ProxyRegistry {
         }
     }
 
-    /// Lists, by host, each BDRP without an agent that has lost its node at least `patience_ms` ago. It misses every switch.
-    pub(super) fn deaf_proxies(&self, patience_ms: DurationMs, now: Instant) -> Vec<ProxyRow> {
+    /// Lists, by host, each BDRP without an agent that has lost its node. It misses every switch.
+    pub(super) fn deaf_proxies(&self, now: Instant) -> Vec<ProxyRow> {
         let mut lost: BTreeMap<String, (NodeId, Instant)> = BTreeMap::new();
         for (node, subscribers) in &self.missing {
             for subscriber in subscribers.iter().filter(|one| one.kind == Fork::Bdrp && !one.has_agent) {
@@ -195,7 +193,7 @@ impl ProxyRegistry {
                 reads: Vec::new(),
                 unrouted: Vec::new(),
             })
-            .filter(|row| row.silent_ms >= patience_ms)
+            .filter(|row| row.silent_ms >= LISTED_MS)
             .collect()
     }
 
