@@ -47,6 +47,7 @@ use facts::group::Facts;
 pub use facts::history::in_sync;
 pub use facts::identity::was_primary;
 pub use facts::losses::is_proven_lossless;
+pub(crate) use facts::member::PRIORITY_DEFAULT;
 pub use facts::missing_keys::{missing_keys, missing_keys_by_history};
 pub(crate) use facts::promotion_risk::is_full;
 pub use facts::promotion_risk::{PromotionRisk, ends_protection, promotion_risk};

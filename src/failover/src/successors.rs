@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{Address, Group, InstanceInfo, InstanceSetup, InstanceSetups, Sighting};
 
-use crate::planner::{FleetLookup, PromotionRisk, is_full, promotion_risk};
+use crate::planner::{FleetLookup, PRIORITY_DEFAULT, PromotionRisk, is_full, promotion_risk};
 
 /// What clients would suffer after a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +140,9 @@ fn memory_and_disk(pair: &Pair<'_>) -> Option<Difference> {
         _ => risk.to_string(),
     };
     // Among replicas of one priority, a failover prefers one without such a risk, but does not leave the region for that.
-    let priority = |address: &Address| pair.group.members.get(address).and_then(|member| member.priority);
+    let priority = |address: &Address| {
+        pair.group.members.get(address).and_then(|member| member.priority).unwrap_or(PRIORITY_DEFAULT)
+    };
     let mut all = pair
         .group
         .successors()

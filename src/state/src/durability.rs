@@ -173,7 +173,7 @@ fn conflict(state: &State, group: &Group) -> Option<String> {
     if !group.config.rewrites_config && !group.is_supervised {
         return Some(format!(
             "needs config-rewrite yes, because only its redis.conf keeps a restarted instance from serving too early. Start the \
-             instances with cfgserver run, which needs no file. To give up the protection instead, {TURN_OFF_FIRST}"
+             instances with cfgserver run, which needs no file. Or do without the protection: if it is on, {TURN_OFF_FIRST}"
         ));
     }
     if !group.manages_minimum() {

@@ -17,6 +17,8 @@ use crate::nodes::{Nodes, may_need_supervision};
 use crate::{LOG, RunConfig, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
+/// A longer wait is more than the election of a leader, and may need a person.
+const USUAL_WAIT_MS: DurationMs = 10_000;
 
 #[derive(Debug)]
 pub(crate) enum Role {
@@ -47,11 +49,16 @@ pub(crate) async fn find_role<'a>(
         waits: earlier_nodes::Waits::default(),
         is_configured: false,
     };
+    let mut warn_at = Some(clock.now().plus(USUAL_WAIT_MS));
     loop {
-        match startup.attempt().await {
+        let reason = match startup.attempt().await {
             Ok(found) => return found,
-            Err(reason) => health.set(Err(format!("Redis is not started: {reason:#}"))),
+            Err(reason) => format!("Redis is not started: {reason:#}"),
+        };
+        if warn_at.take_if(|at| clock.now() >= *at).is_some() {
+            warn!(target: LOG, "still waiting: {reason}");
         }
+        health.set(Err(reason));
         sleep_ms(RETRY_MS).await;
     }
 }
@@ -146,7 +153,7 @@ impl Startup<'_, '_> {
                 );
                 bail!(
                     "the instance at {} rejects this instance's password. It accepts a new one once its own password file has that, or after \
-                     its restart: {fault}",
+                     its restart. Without such a file, check this instance's requirepass: {fault}",
                     member.address
                 )
             }

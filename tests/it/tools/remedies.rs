@@ -107,13 +107,38 @@ fn dry_runs_know_that_the_primary_may_not_hand_over() {
 }
 
 #[test]
-fn an_orderly_reboot_of_the_primary_leaves_no_report() {
+fn a_dry_run_knows_what_the_next_primary_lacks() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let primary = Redis::start(&lab, &[]);
+    let replica = replica_of(&lab, &primary, "min-replicas-to-write 1");
+    add(&node, &primary);
+    wait_for(&node, &["switchover", "orders", "--dry-run"], 0, "NOREPLICAS");
+    assert!(!primary.call(&["SETRANGE", "big", "5000000", "x"]).is_error());
+    assert!(replica.call(&["CONFIG", "SET", "maxmemory", "2mb"]).is_ok());
+    wait_for(&node, &["switchover", "orders", "--dry-run"], 1, "maxmemory");
+}
+
+#[test]
+fn an_orderly_reboot_of_a_primary_with_snapshots_leaves_no_report() {
+    reboot_in_order(&["save 3600 1", "appendonly no"], |_| true);
+}
+
+#[test]
+fn an_orderly_reboot_of_an_idle_primary_with_an_append_only_file_leaves_no_report() {
+    reboot_in_order(&["appendonly yes"], |node| {
+        node.call(&["SENTINEL", "INFO-CACHE", "orders"]).to_string().matches("db0:keys=1").count() == 2
+    });
+}
+
+fn reboot_in_order(options: &[&str], is_ready: fn(&Node) -> bool) {
     let Some(lab) = Lab::open() else { return };
     let mut cluster = Cluster::start(&lab, 1);
-    let mut group = Group::start_with(&lab, "orders", 1, &["save 3600 1", "appendonly no"]);
+    let mut group = Group::start_with(&lab, "orders", 1, options);
     cluster.monitor(&group, 30_000);
     must(&cluster.nodes[0], &["group", "set", "orders", "refused-after-milliseconds=1000"]);
     assert!(group.members[0].call(&["SET", "key", "value"]).is_ok());
+    wait_until("the node has seen the last write", 2 * SOON, || is_ready(&cluster.nodes[0]));
     _ = group.members[0].try_call(&["SHUTDOWN"]);
     let next = group.members[1].port;
     cluster.wait_primary("orders", next);

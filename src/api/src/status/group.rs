@@ -11,7 +11,7 @@ use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
 use super::confirmed_writes::{self, ConfirmedWrites};
-use super::judge::assess;
+use super::judge::{assess, switchover_obstacle};
 use super::lag::{receives_writes, replication_lag};
 use super::suspects::PrimaryTrouble;
 use super::write_refusals::write_refusals;
@@ -190,6 +190,7 @@ impl GroupStatus {
             refuses_writes: write_refusals(sources, group, &seen),
             cannot_fail_over: super::nodes::failover_obstacle(sources, group).unwrap_or_default(),
             cannot_switch_over: RequiredCommand::switchover_blocker(group, &sources.sightings.refused(group))
+                .or_else(|| selection.chosen.as_ref().and_then(|_| switchover_obstacle(sources, group, &seen)))
                 .unwrap_or_default(),
             warnings: of_primary.into_iter().chain(warnings(group, electorate, sources.sightings)).collect(),
             notes: unproven_restart(group, seen.get(&group.primary))

@@ -80,6 +80,20 @@ fn look<T>(
     })
 }
 
+/// Returns why no replica can take over by plan, although one could in a failover.
+pub(super) fn switchover_obstacle(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Option<String> {
+    let selection = ask_planner(sources, group, seen, |input, now| {
+        select(input, &PlannerState::at_first_sight(input, now), SelectionPurpose::Planned, now)
+    });
+    let reasons: Vec<String> = selection.ineligible.iter().map(|(address, why)| format!("{address} {why}")).collect();
+    (selection.eligible.is_empty() && !reasons.is_empty())
+        .then(|| format!("no replica can take over: {}", reasons.join("; ")))
+}
+
 /// Asks the planner about a group as this node sees it, without the votes of the others.
 pub(super) fn ask_planner<T>(
     sources: &StatusInput<'_>,

@@ -37,7 +37,7 @@ pub(super) fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Findi
     let text = match down.as_slice() {
         [node] => {
             let silent = node.contact_ms.map(|ms| format!("unreachable for {}", format_duration(ms)));
-            let silent = silent.unwrap_or_else(|| "has never been reached".to_owned());
+            let silent = silent.unwrap_or_else(|| "has not been reached since this node started".to_owned());
             format!("{} {silent}; {spare}. Start it, or: cfgserver node replace {}", node.address, node.id)
         }
         _ => format!("are down; {spare}. Start them, or: cfgserver node replace ID"),

@@ -40,6 +40,13 @@ impl PrimaryTrouble {
                 let evidence = if is_script { "it replies BUSY" } else { "no reply, but its host responds" };
                 (format!("has been busy for {}", format_duration(now.since(since))), Some(evidence.to_owned()))
             }
+            // The whole error has several sentences of advice.
+            Self::Silent { since } if sighting.is_some_and(|sighting| sighting.last_error().starts_with("MISCONF")) => {
+                (
+                    format!("has replied MISCONF for {}", format_duration(now.since(since))),
+                    Some("it cannot save".to_owned()),
+                )
+            }
             Self::Silent { since } => (
                 format!("has not replied for {}", format_duration(now.since(since))),
                 sighting.and_then(|sighting| Some(sighting.error.as_ref()?.to_string())),

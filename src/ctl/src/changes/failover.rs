@@ -168,7 +168,8 @@ impl Failover<'_> {
 
     /// Replaces a primary that seems healthy, without losing writes.
     async fn switch_over(&self, group: &GroupStatus) -> anyhow::Result<u8> {
-        let warnings = self.warn_of_rejoining(group) + self.warn_of_deaf_proxies().await;
+        let warnings =
+            self.warn_of_rejoining(group) + self.warn_of_successor(group) + self.warn_of_deaf_proxies().await;
         if self.options.check {
             // A real run just tries, because the permission may have been granted since the last check.
             if !group.cannot_switch_over.is_empty() {
@@ -315,6 +316,25 @@ impl Failover<'_> {
             ));
         }
         faulty.len()
+    }
+
+    /// Names what clients would miss on the next primary, and returns the number of such problems.
+    fn warn_of_successor(&self, group: &GroupStatus) -> usize {
+        let Some(next) = self.target(group).or(best_replica(group)) else { return 0 };
+        let mut warnings = 0;
+        for problem in &group.problems {
+            let is_about_next = match problem.kind.as_str() {
+                "would-refuse-writes" | "would-refuse-clients" => problem.names.contains(&next.address),
+                // That finding names the group, not its replicas.
+                "missing-users" => true,
+                _ => false,
+            };
+            if is_about_next {
+                self.nodes.print_error(&format!("Warning: {} {}", problem.what, problem.text));
+                warnings += 1;
+            }
+        }
+        warnings
     }
 
     /// Names the proxies that would miss the switch, and returns their number. A user who may not list proxies can still switch over.

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use cfgserver_model::Member;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::testing::{ADDRESSES, group, member};
@@ -66,7 +67,7 @@ fn a_replica_with_more_or_with_unknown_settings_does_not_differ() {
 }
 
 #[test]
-fn a_replica_in_another_region_does_not_stand_in_for_a_full_one_at_home() {
+fn only_a_replica_that_a_failover_would_prefer_stands_in_for_a_full_one() {
     struct Regions;
     impl FleetLookup for Regions {
         fn region(&self, address: Address) -> &str {
@@ -83,7 +84,9 @@ fn a_replica_in_another_region_does_not_stand_in_for_a_full_one_at_home() {
         let last_info = parse_info(text.as_bytes()).ok().map(Arc::new);
         seen.insert(address, Sighting { last_info, ..Sighting::default() });
     }
-    let harm = |fleet: &dyn FleetLookup| compare(fleet, &group, &seen, &InstanceSetups::new())[0].harm;
-    assert_eq!(harm(&State::default()), None);
-    assert_eq!(harm(&Regions), Some(RefusesWrites));
+    let harm = |fleet: &dyn FleetLookup, group: &Group| compare(fleet, group, &seen, &InstanceSetups::new())[0].harm;
+    assert_eq!(harm(&State::default(), &group), None);
+    assert_eq!(harm(&Regions, &group), Some(RefusesWrites));
+    group.members.insert(ADDRESSES[1], Member { priority: Some(10), ..member("a") });
+    assert_eq!(harm(&State::default(), &group), Some(RefusesWrites));
 }

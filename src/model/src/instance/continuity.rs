@@ -21,6 +21,8 @@ pub struct Continuity {
     pub promoted_at: Option<Instant>,
     /// The last known size of the previous process's append-only file, or 0.
     pub former_aof_bytes: u64,
+    /// Whether that size omits the base file, as it does in the process that has created the files.
+    pub former_aof_omits_base: bool,
     /// Whether the previous process last had a replica without an address, such as a keeper.
     pub had_stream_reader: bool,
 }
@@ -46,6 +48,12 @@ impl Continuity {
         Self { ready_at: there.ready_at, promoted_at: None, ..self.clone() }
     }
 
+    /// Whether the process of `info` has an append-only file of the size that the previous process last reported.
+    pub fn has_same_aof(&self, info: &InstanceInfo) -> bool {
+        let uncounted = if self.former_aof_omits_base { info.aof_base_bytes } else { 0 };
+        self.former_aof_bytes > 0 && info.aof_bytes == self.former_aof_bytes.saturating_add(uncounted)
+    }
+
     /// Records an INFO reply. `before` is the previous one, with its time.
     pub fn on_info(&mut self, before: Option<(&InstanceInfo, Instant)>, info: &InstanceInfo, now: Instant) {
         match before {
@@ -53,6 +61,7 @@ impl Continuity {
             Some((before, _)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
                 self.former_aof_bytes = before.aof_bytes;
+                self.former_aof_omits_base = before.aof_base_bytes == 0;
                 self.had_stream_reader = before.acking_replicas.anonymous > 0;
                 self.streamed.take_if(|_| before.role == Role::Primary);
             }

@@ -129,6 +129,8 @@ pub struct InstanceInfo {
     pub aof: AofState,
     /// `aof_current_size`, or 0.
     pub aof_bytes: u64,
+    /// `aof_base_size`, or 0.
+    pub aof_base_bytes: u64,
     /// `evicted_keys`.
     pub evicted_keys: u64,
     /// `connected_clients`.

@@ -277,6 +277,7 @@ impl RawInfoFields {
             unsaved_changes: self.unsaved_changes.unwrap_or_default(),
             aof,
             aof_bytes: self.aof_bytes,
+            aof_base_bytes: self.aof_base_size.unwrap_or(0),
             evicted_keys: self.evicted_keys,
             clients: self.clients,
             requests: self.requests,

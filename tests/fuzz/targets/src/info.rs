@@ -169,6 +169,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         },
         aof: aof(&lines),
         aof_bytes: lines.number("aof_current_size"),
+        aof_base_bytes: lines.number("aof_base_size"),
         evicted_keys: lines.number("evicted_keys"),
         snapshot_failed: lines.is("rdb_last_bgsave_status", "err"),
         aof_write_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),

@@ -709,6 +709,7 @@ impl TranscriptNode {
             loaded: LoadedKeys::Unknown,
             aof: AofState::Off,
             aof_bytes: 0,
+            aof_base_bytes: 0,
             evicted_keys: 0,
             clients: 1,
             uptime_s: 60,

@@ -8,6 +8,9 @@ use crate::planner::facts::member::{Link, MemberFacts, Process};
 use crate::planner::facts::missing_keys::{PING_BYTES, has_writes_between};
 use crate::planner::state::watches::{InitialData, SuspectPrimary};
 
+/// Size of the `REPLCONF GETACK` with which a primary awaits its replicas in an orderly stop.
+const GETACK_BYTES: u64 = 37;
+
 /// Returns the switch that replaced a member, if the member has just restarted as a replica, and was seen past the fork before. Its new
 /// process may show no position, or have resynced already.
 pub(crate) fn switch_with_lost_writes<'a>(facts: &Facts<'a>, member: &MemberFacts<'_>) -> Option<&'a Switch> {
@@ -51,13 +54,13 @@ pub fn is_proven_lossless(
         .filter(|saved| saved.replid == end.replid)
         .map(|saved| saved.offset);
     // A primary that looked idle may have dropped its replica and taken a write since.
-    let has_same_file =
-        |info: &InstanceInfo| info.aof_bytes > 0 && info.aof_bytes == former.continuity.former_aof_bytes;
-    if saved.is_none() && !restarted.is_none_or(has_same_file) {
+    if saved.is_none() && !restarted.is_none_or(|info| former.continuity.has_same_aof(info)) {
         return false;
     }
+    // Only an unchanged file shows that the bytes of a GETACK were no write.
+    let idle_bytes = if saved.is_none() && restarted.is_some() { PING_BYTES + GETACK_BYTES } else { PING_BYTES };
     // The later of the two must not be past the fork, nor before any write.
-    sampled.max(saved).is_some_and(|known| known <= end.offset && end.offset - known <= PING_BYTES)
+    sampled.max(saved).is_some_and(|known| known <= end.offset && end.offset - known <= idle_bytes)
 }
 
 /// Whether the primary has started with less than it was last seen to have.
