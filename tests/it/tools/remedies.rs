@@ -121,24 +121,21 @@ fn a_dry_run_knows_what_the_next_primary_lacks() {
 
 #[test]
 fn an_orderly_reboot_of_a_primary_with_snapshots_leaves_no_report() {
-    reboot_in_order(&["save 3600 1", "appendonly no"], |_| true);
+    reboot_in_order(&["save 3600 1", "appendonly no"], &["SET", "key", "value"]);
 }
 
 #[test]
 fn an_orderly_reboot_of_an_idle_primary_with_an_append_only_file_leaves_no_report() {
-    reboot_in_order(&["appendonly yes"], |node| {
-        node.call(&["SENTINEL", "INFO-CACHE", "orders"]).to_string().matches("db0:keys=1").count() == 2
-    });
+    reboot_in_order(&["appendonly yes"], &["PING"]);
 }
 
-fn reboot_in_order(options: &[&str], is_ready: fn(&Node) -> bool) {
+fn reboot_in_order(options: &[&str], last_command: &[&str]) {
     let Some(lab) = Lab::open() else { return };
     let mut cluster = Cluster::start(&lab, 1);
     let mut group = Group::start_with(&lab, "orders", 1, options);
     cluster.monitor(&group, 30_000);
     must(&cluster.nodes[0], &["group", "set", "orders", "refused-after-milliseconds=1000"]);
-    assert!(group.members[0].call(&["SET", "key", "value"]).is_ok());
-    wait_until("the node has seen the last write", 2 * SOON, || is_ready(&cluster.nodes[0]));
+    assert!(!group.members[0].call(last_command).is_error());
     _ = group.members[0].try_call(&["SHUTDOWN"]);
     let next = group.members[1].port;
     cluster.wait_primary("orders", next);

@@ -273,11 +273,7 @@ impl SetupFault {
         for (address, sighting) in seen {
             let Some(info) = &sighting.last_info else { continue };
             // Other servers than Redis and Valkey may not report their file.
-            if group.config.rewrites_config
-                && !group.is_supervised
-                && info.config_file.is_none()
-                && info.run_id.is_real()
-            {
+            if group.config.rewrites_config && info.config_file.is_none() && info.run_id.is_real() {
                 faults.push((*address, Self::NoConfigFile));
             }
             if sighting.is_ephemeral() == Some(true) {

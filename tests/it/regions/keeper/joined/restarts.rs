@@ -357,7 +357,8 @@ fn a_restart_that_loses_writes_while_the_keeper_is_down_is_listed() {
     regions.call(NJ, &["SET", "cart", "a book"]);
     wait_until("the node has seen the write", FAILOVER, || {
         let cached = regions.node.call(&["SENTINEL", "INFO-CACHE", &Regions::group(NJ)]).to_string();
-        cached.contains("connected_slaves:0") && cached.contains("keys=2")
+        let keys = regions.call(NJ, &["KEYS", "*"]).items().len();
+        cached.contains("connected_slaves:0") && cached.contains(&format!("db0:keys={keys},"))
     });
     regions.instances[NJ][0].kill();
     regions.instances[NJ][0].restart_empty();
