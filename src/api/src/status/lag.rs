@@ -108,7 +108,8 @@ pub(super) fn stalled_ms(group: &Group, address: Address, seen: &BTreeMap<Addres
     let primary = seen.get(&group.primary).filter(|primary| primary.verdict == Verdict::Up)?;
     let position = replica.last_info.as_ref()?.position()?;
     let passed_at = primary.offset_history.first_exceeded_at(&position.replid, position.offset)?;
-    let behind_ms = replica.last_info_at?.since(passed_at);
+    // The writes from during a full resync arrive up to a second after its end.
+    let behind_ms = replica.last_info_at?.since(passed_at.max(replica.trend.linked_at));
     (behind_ms >= STALLED_MS).then_some(behind_ms)
 }
 

@@ -29,6 +29,8 @@ pub struct ReplicationTrend {
     pub full_syncs: Vec<FullSyncRequest>,
     /// The last two INFO replies show a replica with a link, and the same offset.
     pub is_standing_still: bool,
+    /// When the link was last seen to come up.
+    pub linked_at: Instant,
     rejected_writes: Option<RejectedWrites>,
 }
 
@@ -68,6 +70,9 @@ impl ReplicationTrend {
         self.is_standing_still =
             info.is_streaming() && before.is_some_and(|before| before.replica_offset == info.replica_offset);
         let before = before.unwrap_or(info);
+        if info.is_streaming() && !before.is_streaming() {
+            self.linked_at = now;
+        }
         self.follow_link(before, info, now);
         self.follow_rejected_writes(before, info, now);
         let requested = info.replication.full_syncs.saturating_sub(before.replication.full_syncs);
