@@ -182,6 +182,15 @@ def scene_plain_hosts(lab: Lab) -> None:
     shutdown = re.findall("Stopped redis-server|Stopping cfgserver", rebooted.journal("--identifier=systemd"))
     expect(shutdown[-2:] == ["Stopped redis-server", "Stopping cfgserver"], f"the node has not outlasted Redis: {shutdown}")
 
+    replica = next(machine for machine in lab.machines if machine is not primary(lab))
+    replica.type(f"sed -i 's/run.password/rum.password/' {PLAIN_HOSTS.span('/etc/systemd/')}; systemctl daemon-reload")
+    replica.type("systemctl restart redis-server || true")
+    replica.wait_for("systemctl show --property=ActiveState redis-server", "failed")
+    expect("rum.password" in replica.journal("--unit=redis-server"), "the journal does not name the mistyped file")
+    replica.type(f"sed -i 's/rum.password/run.password/' {PLAIN_HOSTS.span('/etc/systemd/')}; systemctl daemon-reload")
+    replica.type("systemctl reset-failed redis-server; systemctl start redis-server")
+    wait_until_healthy(lab)
+
     store(lab, "kept")
     for machine in lab.machines:
         machine.type(f"rm {PLAIN_HOSTS.span('/etc/systemd/')}; systemctl daemon-reload; systemctl restart redis-server")

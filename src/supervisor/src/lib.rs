@@ -31,6 +31,7 @@ mod startup;
 mod supervision;
 mod upkeep;
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -107,16 +108,36 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
     config.redis.check_acl_file(config.password.initial.is_some())?;
     // All requests share one connection, which still works while DNS does not.
     let nodes = Mutex::new(Nodes::new(config));
-    let (me, role) = tokio::select! {
-        () = signals.stop() => return Ok(0),
-        found = startup::find_role(config, &nodes, &health, clock) => found,
+    let (me, exit) = loop {
+        let (me, role) = tokio::select! {
+            () = signals.stop() => return Ok(0),
+            found = startup::find_role(config, &nodes, &health, clock) => found,
+        };
+        let mut supervision = Supervision {
+            config,
+            clock,
+            me: &me,
+            nodes: &nodes,
+            health: &health,
+            primary: &primary,
+            signals: &mut signals,
+        };
+        let exit = supervision.run_redis(&role).await?;
+        if !exit.has_failed_to_start || health.is_stopping() {
+            break (me, exit);
+        }
+        // Only Redis knows whether it can do without an address, so the wait follows its failure.
+        let Some(address) = missing_address(&config.redis) else {
+            let exit = damaged_files::start_without(&mut supervision, &role).await?.unwrap_or(exit);
+            break (me, exit);
+        };
+        tokio::select! {
+            () = signals.stop() => return Ok(0),
+            bound = net::bind_when_assigned(address) => {
+                bound.with_context(|| format!("Redis cannot bind {}", address.ip()))?;
+            }
+        }
     };
-    let mut supervision =
-        Supervision { config, clock, me: &me, nodes: &nodes, health: &health, primary: &primary, signals };
-    let mut exit = supervision.run_redis(&role).await?;
-    if exit.has_failed_to_start && !health.is_stopping() {
-        exit = damaged_files::start_without(&mut supervision, &role).await?.unwrap_or(exit);
-    }
     if !health.set_stopping() {
         let report = StartReport { ended: exit.run_id, ..me.clone() };
         handover::report_exit(config, &report, &nodes, clock).await;
@@ -128,6 +149,12 @@ pub async fn run(config: &RunConfig) -> anyhow::Result<u8> {
         tracing::warn!(target: LOG, %error, "cannot remove the append-only copy of the snapshot");
     }
     Ok(exit.code)
+}
+
+/// Returns an address in the `bind` of Redis that this host does not have, with any free port.
+fn missing_address(redis: &RedisCommand) -> Option<SocketAddr> {
+    let mut addresses = redis.required_addresses.iter().map(|ip| SocketAddr::new(*ip, 0));
+    addresses.find(|address| net::bind(*address).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable))
 }
 
 async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<net::Listener>> {

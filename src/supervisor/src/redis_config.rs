@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
@@ -34,6 +35,8 @@ pub struct RedisCommand {
     pub(crate) has_saved_password: bool,
     /// The default user's passwords that `CONFIG REWRITE` has appended. They override `requirepass`.
     pub(crate) saved_hashes: Vec<PasswordHash>,
+    /// The addresses in `bind` that are not optional.
+    pub(crate) required_addresses: Vec<IpAddr>,
     /// The last value of each setting.
     settings: BTreeMap<String, String>,
 }
@@ -69,6 +72,10 @@ impl RedisCommand {
             let name = canonical(name);
             ensure!(name != "replicaof", "remove {word} from the command: the nodes decide the role");
             command.has_saved_password &= name != "requirepass";
+            if name == "bind" {
+                let more = arguments.clone().take_while(|word| !word.starts_with("--")).map(String::as_str);
+                command.required_addresses = value.split(' ').chain(more).filter_map(|ip| ip.parse().ok()).collect();
+            }
             command.settings.insert(name, value.to_owned());
         }
         ensure!(!command.is_on("cluster-enabled"), "run supervises members of groups, not of a Redis Cluster");
@@ -102,6 +109,10 @@ impl RedisCommand {
                     self.source = port.map(|port| HostPort { host: value.clone(), port });
                 }
                 _ => self.file_without_role.extend([line, "\n"]),
+            }
+            if name == "bind" {
+                let all = std::iter::once(value.clone()).chain(words.by_ref());
+                self.required_addresses = all.filter_map(|ip| ip.parse().ok()).collect();
             }
             if is_appended && depth == 0 && name == "user" && value == "default" {
                 self.saved_hashes =

@@ -28,7 +28,7 @@ pub(crate) struct Supervision<'a, 'shared> {
     pub(crate) health: &'shared Health,
     /// The address to which clients are forwarded.
     pub(crate) primary: &'shared watch::Sender<Option<Address>>,
-    pub(crate) signals: Signals,
+    pub(crate) signals: &'shared mut Signals,
 }
 
 /// How a Redis process has ended.
@@ -43,7 +43,7 @@ pub(crate) struct RedisExit {
 impl Supervision<'_, '_> {
     pub(crate) async fn run_redis(&mut self, role: &Role) -> anyhow::Result<RedisExit> {
         let (config, clock, me, nodes, health) = (self.config, self.clock, self.me, self.nodes, self.health);
-        let (primary, signals) = (self.primary, &mut self.signals);
+        let (primary, signals) = (self.primary, &mut *self.signals);
         let mut upkeep = Upkeep::new(config);
         let mut redis = RedisProcess::start(config, role, clock).await?;
         let pid = redis.pid;

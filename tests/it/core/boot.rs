@@ -26,9 +26,13 @@ fn on_new_host(lab: &Lab, setup: &str, arguments: &str) -> Command {
 
 /// Runs the program until it logs `awaited`. Its host gets the address 192.0.2.1 only if it logs that it is waiting.
 fn boot(lab: &Lab, name: &str, arguments: &str, awaited: &str) -> String {
+    boot_after(lab, "", name, arguments, awaited)
+}
+
+fn boot_after(lab: &Lab, setup: &str, name: &str, arguments: &str, awaited: &str) -> String {
     let log = lab.folder().join(name);
     let assign = format!(
-        "(until grep -q 'yet, waiting' {name}; do kill -0 $$; sleep 0.05; done; ip address add 192.0.2.1/32 dev lo) &"
+        "{setup}\n(until grep -q 'yet, waiting' {name}; do kill -0 $$; sleep 0.05; done; ip address add 192.0.2.1/32 dev lo) &"
     );
     let process = Process::start(&mut on_new_host(lab, &assign, arguments), &log);
     wait_until(awaited, SOON, || fs::read_to_string(&log).unwrap().contains(awaited));
@@ -72,6 +76,17 @@ fn the_keeper_and_run_wait_for_their_addresses() {
     boot(&lab, "keeper", "keeper --listen 192.0.2.1:6390 --dir backlogs", "keeper started");
     let run = "run shop --name 192.0.2.1 --primary-listen 192.0.2.1:6380 -- redis-server";
     boot(&lab, "run", run, "Redis is not started");
+}
+
+#[test]
+fn run_waits_for_an_address_that_only_redis_binds() {
+    let Some(lab) = Lab::open().and(lab_with_networks()) else { return };
+    fs::write(lab.folder().join("redis.conf"), "bind 127.0.0.1 -192.0.2.7 192.0.2.1\n").unwrap();
+    // The node exits together with `run`.
+    let node = "setpriv --pdeathsig TERM \"$0\" serve --data-dir data >node.log 2>&1 &";
+    let run = "run shop --name 127.0.0.1 --first 127.0.0.1 --node 127.0.0.1 -- redis-server ./redis.conf";
+    let log = boot_after(&lab, node, "run", run, "Ready to accept connections");
+    assert_eq!(log.matches("Redis failed to start").count(), 1, "{log}");
 }
 
 #[test]
