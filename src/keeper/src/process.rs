@@ -46,6 +46,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Keeper {
     config: KeeperConfig,
     clock: Clock,
+    started_at: Instant,
     tasks: Tasks,
     /// The assignment from the nodes; `None` until the first one arrives.
     desired: watch::Sender<Option<Arc<KeeperAssignment>>>,
@@ -91,6 +92,7 @@ impl Keeper {
         let keeper = Arc::new(Self {
             config,
             clock,
+            started_at: clock.now(),
             tasks: Tasks::default(),
             desired: watch::Sender::new(None),
             groups: Mutex::default(),

@@ -17,6 +17,8 @@ pub struct FillCheckpoint {
     pub sizes: [u64; 2],
     /// Whether the follower had restarted without data, so that all its keys were new writes.
     pub has_only_new_keys: bool,
+    /// Whether the decider gets all of the follower's own writes, and can lack only its own last ones.
+    pub is_resync: bool,
     /// The keys before it are done. `None` at the beginning.
     pub position: Option<ScanPosition>,
 }

@@ -194,6 +194,8 @@ impl StartPlan {
         let applied = [0, 1].map(|at| match rests[at] {
             ResumePoint::After(applied) if marks[decider].is_some() => applied,
             _ if is_refilled[at] => stream_start(at),
+            // Forward what the decider has written since its restart. The fill may take minutes to reach those keys.
+            _ if is_interrupted[at] && at == decider => stream_start(at),
             _ => sides[at].head,
         });
         let mut first = [0, 1].map(|at| {
@@ -267,7 +269,10 @@ impl StartPlan {
         // The follower's last batches are of the former stream, which ends before the new one begins.
         let has_fork = is_interrupted[decider] && rests[decider] == ResumePoint::Gone;
         let former = marks[decider].filter(|_| has_fork).map_or(u64::MAX, |old| old.confirmed);
-        let resumed = resumable.filter(|_| needed == FillMode::No);
+        let resumed = if needed == FillMode::No { resumable } else { None };
+        let is_resync = matches!(rests[follower], ResumePoint::After(_))
+            && marks[follower].is_some()
+            && !sides[decider].has_unsettled_keys;
         Ok(Self {
             resumes_fill: resumed.is_some(),
             checkpoint: resumed.cloned().unwrap_or(FillCheckpoint {
@@ -275,6 +280,7 @@ impl StartPlan {
                 ids,
                 began_ms: now_ms,
                 is_repeated: unfinished.is_some(),
+                is_resync,
                 ..FillCheckpoint::default()
             }),
             seen: first[decider].confirmed.min(former),

@@ -58,6 +58,9 @@ enum RelayStopReason {
     /// A transient condition; a new relay can start immediately.
     #[error("{0}")]
     Restart(&'static str),
+    /// The relay could start, but a keeper that may return would spare a sync.
+    #[error("{0}")]
+    Waiting(String),
     /// One side rejects writes. The other direction kept running in the meantime.
     #[error("{0}")]
     Refused(String),

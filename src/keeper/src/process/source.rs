@@ -4,6 +4,7 @@
 //! disconnects or intervenes where that would do harm.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use cfgserver_model::replies::{backlog_start_offset, parse_info};
 use cfgserver_model::resp::Reply;
 use cfgserver_redis::{InstanceTarget, Link, LinkError, ResyncError, StreamLink, request};
 use cfgserver_state::keepers::{Backlog, PsyncRequest, SourcePrimaryInfo, counts_keepers};
+use futures_util::future::join_all;
 use tracing::{info, warn};
 
 use super::Keeper;
@@ -34,6 +36,8 @@ const TCP_UNACKED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that reading the stream pauses for a slow disk.
 const DISK_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const DOWN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RETRY: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Failed rounds over all instances before a new history may be started. One of them may not
@@ -125,8 +129,38 @@ pub(super) async fn replicate(kept: Arc<HostedGroup>, tls: Tls, followed: Polled
         }
         failures = failures.saturating_add(1);
         let pause = RETRY * failures.min(25);
-        // A promoted primary may have no backlog, and its writes are in no stream until this keeper makes it create one.
-        _ = tokio::time::timeout(pause.min(RETRY_MAX), wanted.wait_for(|now| now.process != group.process)).await;
+        // A promoted or restarted primary may have no backlog, and its writes are in no stream until this keeper makes it create one.
+        let watching = async {
+            if group.is_joined {
+                let targets =
+                    group.sources.iter().map(|address| InstanceTarget::new(*address, &group.login).with_tls(&tls));
+                join_all(targets.map(|target| Box::pin(begin_backlog_after_start(target, &followed)))).await;
+            }
+            pending::<()>().await
+        };
+        tokio::select! {
+            () = tokio::time::sleep(pause.min(RETRY_MAX)) => {}
+            _ = wanted.wait_for(|now| now.process != group.process) => {}
+            () = watching => {}
+        }
+    }
+}
+
+/// Waits while an instance is down or loading, and then gives it a backlog before most clients have reconnected.
+async fn begin_backlog_after_start(target: InstanceTarget, followed: &PolledPrimaries) {
+    let _counted = Arc::downgrade(&followed.0);
+    let mut link = None;
+    loop {
+        let pause = match call(&mut link, &target, ["PING", "keeper"]).await {
+            Err(LinkError::Refused | LinkError::Closed) => DOWN_POLL_INTERVAL,
+            Ok(Reply::Error(error)) if error.starts_with("LOADING") => LOADING_POLL_INTERVAL,
+            Ok(_) => break,
+            Err(_) => return,
+        };
+        tokio::time::sleep(pause.max(followed.spacing())).await;
+    }
+    if matches!(query_backlog(&target).await, Err(UpstreamError::NoBacklog)) {
+        begin_backlog(&target).await;
     }
 }
 
@@ -353,8 +387,12 @@ pub(super) struct PolledPrimaries(Arc<()>);
 
 impl PolledPrimaries {
     fn pause(&self) -> Duration {
-        let all = u32::try_from(Arc::weak_count(&self.0)).unwrap_or(u32::MAX);
-        POLL_INTERVAL.max(POLL_SPACING.saturating_mul(all))
+        POLL_INTERVAL.max(self.spacing())
+    }
+
+    /// Returns the shortest interval at which each primary may be polled.
+    fn spacing(&self) -> Duration {
+        POLL_SPACING.saturating_mul(u32::try_from(Arc::weak_count(&self.0)).unwrap_or(u32::MAX))
     }
 }
 

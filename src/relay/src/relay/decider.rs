@@ -1,6 +1,8 @@
 //! Processes the decider's stream, which defines the order of all writes: forwards its clients'
 //! writes to the follower, and recognises the follower's writes when they reappear.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::writes::{KeyPart, KeyTouch, WriteCommand, WriteDependency};
@@ -65,7 +67,9 @@ impl Relay {
             }
         }
         let is_unjudged = end > self.first[1].conflicts_checked;
-        for item in unit.items.into_iter().filter(|_| is_unjudged) {
+        let items = if is_unjudged { unit.items } else { Vec::new() };
+        self.save_failed_writes(&items, applied);
+        for item in items {
             match item {
                 // Another relay sent these writes: the follower may have lost them, or have them in another order.
                 StreamItem::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
@@ -89,9 +93,6 @@ impl Relay {
                 }
                 StreamItem::Signal(RelaySignal::InUse) => self.count_returned_key(),
                 StreamItem::Signal(RelaySignal::Differs(key) | RelaySignal::Deleted(key)) => self.unsettle(&key),
-                StreamItem::Signal(RelaySignal::Failed(words)) => {
-                    self.orders.push(RelayOrder::Save(RelaySide::Follower, words))
-                }
                 StreamItem::Signal(RelaySignal::Unsupported(name)) => self.count_unfit(&name),
                 StreamItem::UnsettledUpdate(names) => names.iter().for_each(|key| self.unsettle(key)),
                 _ => {}
@@ -105,6 +106,43 @@ impl Relay {
             self.round_trip_ms = self.now_ms.saturating_sub(sent_ms);
             self.flights.release(self.echoed);
         }
+    }
+
+    /// Saves the writes of a batch that have failed on the decider, unless the follower has replaced their keys since. The batch has the
+    /// follower's writes up to offset `applied`.
+    fn save_failed_writes(&mut self, items: &[StreamItem], applied: u64) {
+        // Whether the rest of the batch replaces each key, without first moving its value to another.
+        let mut is_replaced_later = BTreeMap::new();
+        let mut failed = Vec::new();
+        for item in items.iter().rev() {
+            match item {
+                StreamItem::Write(write) if write.reach != WriteDependency::Own => {
+                    is_replaced_later.extend(write.keys().map(|key| (key, false)));
+                }
+                StreamItem::Write(write) => {
+                    let resets = write.touches.iter().filter(|touch| touch.part == KeyPart::Whole && touch.resets());
+                    is_replaced_later.extend(resets.map(|touch| (&touch.key, true)));
+                }
+                StreamItem::Signal(RelaySignal::Failed(words)) => {
+                    let is_replaced = |key: &Bytes| match is_replaced_later.get(key) {
+                        Some(is_replaced) => *is_replaced,
+                        None => {
+                            let later = self.flights.touched.get(key, applied);
+                            later.is_some_and(|writes| writes.replaced > applied)
+                                && !self.flights.is_linked_from(key, applied + 1)
+                        }
+                    };
+                    if WriteCommand::of(words.clone()).is_some_and(|write| write.keys().all(is_replaced)) {
+                        self.counts.replaced += 1;
+                    } else {
+                        failed.push(RelayOrder::Save(RelaySide::Follower, words.clone()));
+                    }
+                }
+                StreamItem::AmbiguousDeletion(key, _) => _ = is_replaced_later.insert(key, true),
+                _ => {}
+            }
+        }
+        self.orders.extend(failed.into_iter().rev());
     }
 
     fn take_item(&mut self, item: StreamItem, end: u64) {

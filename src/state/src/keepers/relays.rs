@@ -216,6 +216,7 @@ pub struct SyncProgress {
     /// The keys that are done, of about `total`. A key that both regions had counts twice.
     pub keys: u64,
     pub total: u64,
+    /// 0 until the rate is known.
     pub left_ms: DurationMs,
     /// Number of pairs whose sync has started over.
     pub repeated: u64,
@@ -227,8 +228,8 @@ impl SyncProgress {
         let Some(percent) = self.keys.saturating_mul(100).checked_div(self.total) else {
             return String::new();
         };
-        if self.keys == 0 {
-            return ", 0 % done".to_owned();
+        if self.left_ms == 0 {
+            return format!(", {} % done", percent.min(99));
         }
         let left = cfgserver_model::text::format_duration(self.left_ms.max(1_000));
         format!(", {} % done, about {left} left", percent.min(99))

@@ -13,8 +13,12 @@ use tracing::warn;
 use super::RelayStopReason;
 use super::outdated::are_listed_together;
 
-/// A relay that has been down for this long is reported as failing. Longer than a failover takes.
-const FAULT_MS: DurationMs = 8_000;
+/// A relay that has been down for this long is reported as failing. Longer than it pauses for a switchover or a keeper's restart.
+const FAULT_MS: DurationMs = 3_000;
+/// How long a refusal of writes is reported after it was last seen.
+const REFUSAL_MS: DurationMs = 2_000;
+/// The time left of a sync is estimated from its rate over the last one or two of these periods.
+const RATE_PERIOD_MS: DurationMs = 3_000;
 /// Number of successive relays that attempt one request to copy big keys. Limited, because the copy
 /// itself may be what stops them.
 const BIG_RELAYS: u8 = 3;
@@ -35,6 +39,9 @@ pub(super) struct PairStats {
     stopped_at: Instant,
     why: String,
     is_undecided: bool,
+    /// The relay waits on purpose, and for longer than [`FAULT_MS`].
+    is_waiting: bool,
+    sync_rate: SyncRate,
     /// Why a side rejects writes, and when it last did.
     refusal: Option<(String, Instant)>,
     /// When all keys were last compared, and the number of the operator request that this
@@ -54,17 +61,28 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
     KeyExample { at, server: server.to_owned(), key, text }
 }
 
-fn progress(checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
-    let position = checkpoint.position.clone().unwrap_or_default();
-    // A follower that had keys is scanned after it has got the decider's.
-    let [decider, follower] = checkpoint.sizes;
-    let total = position.listed.max(decider + if follower > 0 { follower.max(decider) } else { 0 });
-    let spent_ms = now.0.saturating_sub(checkpoint.began_ms);
-    SyncProgress {
-        keys: position.listed,
-        total,
-        left_ms: spent_ms.saturating_mul(total - position.listed).checked_div(position.listed).unwrap_or(0),
-        repeated: u64::from(checkpoint.is_repeated),
+/// Measures the present rate of a sync. Its average would include the slow start, and every stall.
+#[derive(Debug, Default)]
+struct SyncRate {
+    /// The number of keys that were done at the start of the previous period, and of the current one.
+    previous: Option<(Timestamp, u64)>,
+    current: Option<(Timestamp, u64)>,
+}
+
+impl SyncRate {
+    fn progress(&mut self, checkpoint: &FillCheckpoint, now: Timestamp) -> SyncProgress {
+        let keys = checkpoint.position.as_ref().map_or(0, |position| position.listed);
+        // A follower that had keys is scanned after it has got the decider's.
+        let [decider, follower] = checkpoint.sizes;
+        let total = keys.max(decider + if follower > 0 { follower.max(decider) } else { 0 });
+        let is_over = |(at, before): (Timestamp, u64)| now.0.saturating_sub(at.0) >= RATE_PERIOD_MS && keys > before;
+        if self.current.is_none_or(is_over) {
+            self.previous = self.current.replace((now, keys));
+        }
+        let left_ms = self.previous.and_then(|(at, before)| {
+            now.0.saturating_sub(at.0).saturating_mul(total - keys).checked_div(keys.saturating_sub(before))
+        });
+        SyncProgress { keys, total, left_ms: left_ms.unwrap_or(0), repeated: u64::from(checkpoint.is_repeated) }
     }
 }
 
@@ -82,6 +100,8 @@ impl PairStats {
             self.stopped_at = now;
         }
         self.is_undecided = matches!(halt, RelayStopReason::Undecided);
+        self.is_waiting = matches!(halt, RelayStopReason::Waiting(_));
+        self.sync_rate = SyncRate::default();
         let before = std::mem::replace(&mut self.why, halt.to_string());
         has_run || before != self.why
     }
@@ -101,10 +121,7 @@ impl PairStats {
         add_counts(&mut counted.unfit, &counts.unsupported);
         let recent = counts.recent.iter().map(|conflict| {
             let [own, other] = if conflict.side == RelaySide::Decider { regions } else { [regions[1], regions[0]] };
-            let text = format!(
-                "{} in {own} conflicted with a write in {other}; the write in {} came last",
-                conflict.command, regions[1]
-            );
+            let text = format!("{} in {own} conflicted with a write in {other}", conflict.command);
             example(server, &conflict.key, Timestamp(conflict.at_ms), text)
         });
         add_examples(&mut counted.recent, recent);
@@ -142,7 +159,7 @@ impl PairStats {
             filling: u64::from(relay.filling() != FillMode::No),
             sync: match relay.filling() {
                 FillMode::No => SyncProgress::default(),
-                FillMode::Yes | FillMode::Saving => progress(relay.fill_checkpoint(), now),
+                FillMode::Yes | FillMode::Saving => self.sync_rate.progress(relay.fill_checkpoint(), now),
             },
             behind_ms: relay.lag_ms(),
             behind_bytes: relay.lag_bytes(),
@@ -236,19 +253,40 @@ impl PairStats {
                 report = JoinedReport { turned: u64::from(*decider != pair.decider), ..running.clone() }
             }
             None if self.is_undecided => (report.failing, report.undecided) = (1, [server()].into()),
-            None if now.since(self.stopped_at) < FAULT_MS => report.starting = 1,
+            None if !self.is_waiting && now.since(self.stopped_at) < FAULT_MS => report.starting = 1,
             None => (report.failing, report.faults) = (1, [(server(), self.why.clone())].into()),
         }
         if let Some(sync) = self.interrupted_sync.as_ref().filter(|_| self.running.is_none()) {
             report.filling = 1;
             report.sync.clone_from(sync);
         }
-        if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < FAULT_MS / 4) {
+        if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < REFUSAL_MS) {
             report.faults.insert(server(), format!("writes from the other region are blocked: {why}"));
         }
         (report.compared_at, report.compared_order) = self.compared;
         report.skipped = self.skipped;
         report.merge(&self.counts(wall));
         report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_relay::ScanPosition;
+
+    use super::*;
+
+    #[test]
+    fn the_time_left_follows_the_present_rate() {
+        let mut rate = SyncRate::default();
+        let mut checkpoint = FillCheckpoint::default();
+        checkpoint.sizes = [100_000, 0];
+        let mut left_ms = |second: u64, listed: u64| {
+            checkpoint.position = Some(ScanPosition { listed, ..ScanPosition::default() });
+            rate.progress(&checkpoint, Timestamp(1_000 * second)).left_ms
+        };
+        assert_eq!([left_ms(60, 10), left_ms(61, 1_000)], [0, 0]);
+        left_ms(63, 3_000);
+        assert_eq!(left_ms(66, 6_000), 94_000);
     }
 }

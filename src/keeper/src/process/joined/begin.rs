@@ -145,11 +145,12 @@ pub(super) async fn start_relay(
     let (decider, follower) = (start.decider, 1 - start.decider);
     let begins_fill = start.marks[follower].filling != FillMode::No && !start.resumes_fill;
     let is_own_fill = checkpoint.zip(seen[follower].found.mark.as_ref()).is_some_and(|(own, mark)| own.is_of(mark));
-    if begins_fill && start.checkpoint.is_repeated && !is_own_fill {
-        let now = keeper.clock.now();
-        if now.since(*gaps.checkpoint.get_or_insert(now)) < FILL_HANDOVER_MS {
-            return Err(RelayStopReason::Fault("waiting for the keeper that began the initial sync".to_owned()));
-        }
+    let now = keeper.clock.now();
+    // A keeper that has just started is not returning from a stall. It has begun that sync itself, or has displaced the one that did.
+    let may_have_stalled = now.since(keeper.started_at) >= GONE_MS;
+    let takes_over_fill = begins_fill && start.checkpoint.is_repeated && !is_own_fill;
+    if takes_over_fill && may_have_stalled && now.since(*gaps.checkpoint.get_or_insert(now)) < FILL_HANDOVER_MS {
+        return Err(RelayStopReason::Waiting("waiting for the keeper that began the initial sync".to_owned()));
     }
     let names = if seen[follower].found.has_unsettled_keys && !begins_fill {
         names(&mut primaries[follower]).await?

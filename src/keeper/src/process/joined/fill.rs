@@ -106,6 +106,7 @@ impl KeyScanner<'_> {
         let mut suspects = overwritten(both, keys, is_for_absent).await?;
         lock(&self.shared.relay).watch_replacements(suspects.keys().cloned());
         // A key also differs while a write to it is on its way.
+        let mut before = Overwritten::new();
         for _ in 0..RECHECKS_MAX {
             if suspects.is_empty() {
                 return Ok(());
@@ -113,11 +114,15 @@ impl KeyScanner<'_> {
             let lag_ms = lock(&self.shared.relay).lag_ms();
             tokio::time::sleep(Duration::from_millis(2 * lag_ms + ARRIVAL_MS).min(SETTLE)).await;
             let keys: Vec<Bytes> = suspects.keys().cloned().collect();
-            let before = std::mem::replace(&mut suspects, overwritten(both, &keys, is_for_absent).await?);
+            before = std::mem::replace(&mut suspects, overwritten(both, &keys, is_for_absent).await?);
             self.drop_replaced(&mut suspects);
             if suspects.iter().all(|(key, digest)| before.get(key) == Some(digest)) {
                 break;
             }
+        }
+        // A key that keeps changing differs by the writes on their way. Its saved value would be outdated at once.
+        if lock(&self.shared.relay).fill_checkpoint().is_resync {
+            suspects.retain(|key, digest| before.get(key) == Some(digest));
         }
         let keys: Vec<&Bytes> = suspects.keys().collect();
         for keys in keys.chunks(COMPARED_KEYS) {

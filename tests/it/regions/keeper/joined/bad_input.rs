@@ -128,8 +128,15 @@ fn a_write_that_fails_in_the_deciding_region_is_saved() {
     regions.cut();
     regions.call(BJ, &["RPUSH", "mixed", "bj"]);
     regions.call(NJ, &["SADD", "mixed", "from nj"]);
+    // These fail too, but their own region replaces them.
+    for replacement in [&["DEL", "deleted"][..], &["SET", "replaced", "new"]] {
+        regions.call(BJ, &["RPUSH", replacement[1], "bj"]);
+
+        regions.call(NJ, &["SADD", replacement[1], "old"]);
+        regions.call(NJ, replacement);
+    }
     regions.mend();
-    assert_eq!(regions.wait_equal(), 1);
+    assert_eq!(regions.wait_equal(), 2);
     wait_until("it is counted", FAILOVER, || regions.row()["lost"][0]["writes"] == 1);
     let saved = std::fs::read_to_string(regions.row()["lost"][0]["file"].as_str().unwrap()).unwrap();
     assert_eq!(saved, "*3\r\n$4\r\nSADD\r\n$5\r\nmixed\r\n$7\r\nfrom nj\r\n");

@@ -34,6 +34,51 @@ fn a_restarted_primary_keeps_what_it_acknowledges_before_the_relay_is_back() {
 }
 
 #[test]
+fn the_first_writes_after_a_long_load_are_in_the_stream_and_no_busy_counter_is_listed() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start_with(&lab, Path::new("redis-server"), 1, "appendonly yes");
+    regions.fill(BJ, "old:", 2_000);
+    regions.join();
+    regions.wait_running();
+    regions.wait_equal();
+    // The load takes four seconds, after which the keeper's ordinary attempts are a second apart.
+    regions.call(NJ, &["CONFIG", "SET", "key-load-delay", "2000", "loading-process-events-interval-bytes", "1024"]);
+    regions.call(NJ, &["CONFIG", "REWRITE"]);
+    regions.call(NJ, &["BGREWRITEAOF"]);
+    restart_with_all_data(&mut regions, NJ);
+    wait_until("the keeper has created the backlog", SOON, || regions.primary(NJ).info("repl_backlog_active") == "1");
+    regions.call(NJ, &["SET", "old:1", "new"]);
+    let log = regions.keepers[NJ].folder.join("log");
+    let syncs = || std::fs::read_to_string(&log).unwrap().matches("initial sync complete").count();
+    wait_until("the resync ends", FAILOVER, || {
+        for side in [BJ, NJ] {
+            regions.call(side, &["INCR", "busy"]);
+        }
+        syncs() == 2
+    });
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "old:1"), "new");
+    regions.expect(&["lost"], 0, "No lost writes");
+}
+
+/// Redis keeps no stream until a keeper asks for one, so the resync cannot tell which of two values is the newer.
+#[test]
+fn expected_failure_the_value_that_a_write_replaces_before_the_keeper_is_back_is_listed_as_lost() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start_with(&lab, Path::new("redis-server"), 1, "appendonly yes");
+    regions.call(BJ, &["SET", "setting", "old"]);
+    regions.join();
+    regions.wait_running();
+    regions.wait_equal();
+    regions.keepers[NJ].kill();
+    restart_with_all_data(&mut regions, NJ);
+    regions.call(NJ, &["SET", "setting", "new"]);
+    regions.keepers[NJ].restart();
+    wait_until("the write crosses", FAILOVER, || regions.get(BJ, "setting") == "new");
+    wait_until("the old value is listed", FAILOVER, || regions.row()["lost"][0]["writes"] == 1);
+}
+
+#[test]
 fn neither_region_is_overwritten_unasked_when_the_writes_of_both_cannot_be_forwarded() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
