@@ -49,12 +49,17 @@ fn member_of(group: &Group, instance: &str) -> Option<Address> {
 }
 
 /// The instances and nodes that have each outside address, with the group of each instance.
-type Owners<'a> = BTreeMap<&'a str, BTreeMap<String, Option<&'a GroupName>>>;
+type Owners<'a> = BTreeMap<String, BTreeMap<String, Option<&'a GroupName>>>;
+
+/// Clients keep the dot of an absolute name, but it leads to the same host.
+fn without_root_dot(outside: &str) -> String {
+    outside.replace(".:", ":")
+}
 
 fn owners(state: &State) -> Owners<'_> {
     let mut owners = Owners::new();
     for (id, outside) in &state.header().shared.outside {
-        owners.entry(outside).or_default().insert(format!("node {id}"), None);
+        owners.entry(without_root_dot(outside)).or_default().insert(format!("node {id}"), None);
     }
     let mut lists: Vec<_> = state.groups().map(|group| (&group.name, &group.config.outside)).collect();
     for (_, name, split) in state.splits().filter(|(_, _, split)| split.is_pending()) {
@@ -66,7 +71,7 @@ fn owners(state: &State) -> Owners<'_> {
     }
     for (group, addresses) in lists {
         for (instance, outside) in &addresses.0 {
-            owners.entry(outside).or_default().insert(instance.clone(), Some(group));
+            owners.entry(without_root_dot(outside)).or_default().insert(instance.clone(), Some(group));
         }
     }
     owners
@@ -91,7 +96,7 @@ pub(super) fn check(before: &State, state: &State, command: &Command, touched: &
     }
     let former = owners(before);
     for (outside, owners) in owners(state).into_iter().filter(|(_, owners)| owners.len() > 1) {
-        let former = former.get(outside).cloned().unwrap_or_default();
+        let former = former.get(&outside).cloned().unwrap_or_default();
         if owners.keys().all(|owner| former.contains_key(owner)) {
             continue;
         }

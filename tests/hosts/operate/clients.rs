@@ -131,8 +131,7 @@ impl Clients {
             return self.books.push(None);
         }
         let mut nodes = self.nodes.clone();
-        // Every other writer asks the outside port.
-        if self.books.len().is_multiple_of(2) {
+        if group.name == super::design::OUTSIDE_GROUP {
             nodes.iter_mut().for_each(|node| node.set_port(OUTSIDE_PORT));
         }
         let writer = Writer {

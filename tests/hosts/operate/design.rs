@@ -1,6 +1,8 @@
 //! What the fleet of a run is made of: zones in two regions, pools, and groups of several releases.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use cfgserver_test_support::checkers::writes::ip;
 
 use super::fleet::{Group, NODE_NETWORK};
 use super::proxies;
@@ -134,6 +136,22 @@ pub(crate) fn region_of(ip: Ipv4Addr) -> Option<Region> {
 pub(crate) fn host_name(ip: Ipv4Addr) -> String {
     let [.., network, number] = ip.octets();
     format!("host-{network}-{number}.fleet.test")
+}
+
+/// The group whose writer is beyond a NAT: it asks the outside ports, and can use only outside addresses.
+pub(crate) const OUTSIDE_GROUP: &str = "carts";
+const OUTSIDE_NETWORK: u8 = 78;
+
+/// The address at which the NAT offers an instance or a node.
+pub(crate) fn outside_ip(inside: Ipv4Addr) -> Ipv4Addr {
+    let [first, _, network, number] = inside.octets();
+    Ipv4Addr::new(first, OUTSIDE_NETWORK, network, number)
+}
+
+/// Where the NAT forwards a connection; `None` for an inside address, to which the writer has no route.
+pub(crate) fn through_nat(address: SocketAddr) -> Option<SocketAddr> {
+    let [first, side, network, number] = ip(address).octets();
+    (side == OUTSIDE_NETWORK).then(|| (Ipv4Addr::new(first, 77, network, number), address.port()).into())
 }
 
 /// Whether clients write to the group without a proxy.

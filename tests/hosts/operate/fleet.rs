@@ -246,6 +246,13 @@ impl Fleet {
             let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
             settings.insert(CONFIRMING_REPLICAS.to_owned(), "1".to_owned());
         }
+        // The group's instances move between the hosts, and keep their port.
+        let port =
+            self.groups.iter().find(|group| group.name == design::OUTSIDE_GROUP).unwrap().members[0].address.port();
+        let pair = |host: &Host| format!("\"{}:{port}\" = \"{}:{port}\"", host.ip, design::outside_ip(host.ip));
+        let pairs: Vec<String> = self.hosts.iter().map(pair).collect();
+        let settings = &mut self.file.groups.get_mut(design::OUTSIDE_GROUP).unwrap().section.settings;
+        settings.insert("outside-addresses".to_owned(), format!("{{ {} }}", pairs.join(", ")));
         self.write_shards();
         self.file.joined = self.joined.sections();
     }
@@ -486,6 +493,8 @@ fn nodes(authority: &Authority) -> Vec<Node> {
         Node::new(u64::from(id), ip(id), &peers, &secret).with(&[
             "--outside-listen",
             &format!("{}:{OUTSIDE_PORT}", ip(id)),
+            "--outside-address",
+            &format!("{}:{OUTSIDE_PORT}", design::outside_ip(ip(id))),
             "--tls-ca-cert-file",
             &ca,
             "--info-every-ms",

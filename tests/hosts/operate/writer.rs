@@ -8,6 +8,7 @@ use std::time::Duration;
 use cfgserver_test_support::checkers::writes::{Outcome, Write};
 use cfgserver_test_support::client::{Client, Value};
 
+use super::design::{OUTSIDE_GROUP, through_nat};
 use super::server::Access;
 use super::supervision::{Forwarded, Supervision};
 use crate::crew::Stop;
@@ -142,7 +143,8 @@ impl Writer {
             let node = self.nodes[*turn % self.nodes.len()];
             *turn += 1;
             let mut client = Client::reach(node, PATIENCE).ok()?;
-            primary_of(&mut client, &self.group)
+            let primary = primary_of(&mut client, &self.group)?;
+            if self.group == OUTSIDE_GROUP { through_nat(primary) } else { Some(primary) }
         })
     }
 

@@ -45,8 +45,12 @@ fn the_outside_port_has_outside_addresses_in_replies_and_events() {
         let (code, text) = set(format!("{second}={taken}"));
         assert!(code != 0 && text.contains(&taken.to_lowercase()), "{text}");
     }
-    assert_eq!(set(format!("{second}=192.0.2.1:7002")).0, 0);
+    let (code, text) = set(format!("{second}=db.example.:7001"));
+    assert!(code != 0 && text.contains("cannot share"), "{text}");
+    assert_eq!(set(format!("{second}=192.0.2.1:7002,192.0.2.9:1=192.0.2.1:7009")).0, 0);
     wait_until("status is OK", SOON, || node.run(&["status"]).0 == 0);
+    let (_, text) = node.run(&["status", "alpha"]);
+    assert!(text.contains("192.0.2.9:1, which is no member") && text.matches("no member").count() == 1, "{text}");
     assert_eq!(ask("MASTER").field("ip"), Some("db.example"));
     let replicas = ask("REPLICAS");
     let fields = ["name", "master-host", "master-port"].map(|name| replicas.items()[0].field(name).unwrap());

@@ -153,6 +153,25 @@ fn monitor_by_tls(node: &Node, port: u16) {
 }
 
 #[test]
+fn the_outside_port_requires_tls_together_with_tls_listen() {
+    let Some((world, secured)) = Secured::open() else { return };
+    let outside = world.port();
+    let mut options = secured.node_words("node");
+    for (option, port) in [("--tls-listen", world.port()), ("--outside-listen", outside)] {
+        options.extend([option.to_owned(), format!("127.0.0.1:{port}")]);
+    }
+    let cluster = node(&world, &options);
+    let primary = secured.redis(&world, None);
+    monitor_by_tls(&cluster.nodes[0], primary.port);
+    let pair = format!("127.0.0.1:{}=db.example:7001", primary.port);
+    assert!(cluster.nodes[0].call(&["SENTINEL", "SET", "alpha", "outside-addresses", &pair]).is_ok());
+    let lookup = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "alpha"];
+    assert_eq!(secured.call(outside, &lookup), "db.example\n7001");
+    let plain = Client::connect(outside).unwrap().try_call(&lookup);
+    assert!(plain.as_ref().map_or(true, Value::is_error), "{plain:?}");
+}
+
+#[test]
 fn a_group_that_speaks_only_tls_fails_over() {
     let Some((world, secured)) = Secured::open() else {
         return;

@@ -92,6 +92,20 @@ impl Group {
             others.find_map(|(other, _)| outside.get(*other, None))
         })
     }
+
+    /// Returns the instances that have an outside address, but are no members: mistyped, still to come, or gone.
+    pub fn unused_outside_entries(&self) -> impl Iterator<Item = &str> {
+        let is_used = |outside: &str| {
+            let mut used = self.members.keys().filter_map(|member| self.outside_address(*member));
+            used.any(|its| its.to_string() == outside)
+        };
+        self.config
+            .outside
+            .0
+            .iter()
+            .filter(move |(_, outside)| !is_used(outside))
+            .map(|(instance, _)| instance.as_str())
+    }
 }
 
 #[cfg(test)]
