@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Address, AnnounceMode, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch, GroupConfig,
-    GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo, Lineage, LostWrites,
-    NamedReplica, Quarantine, ReadOverride, ReplicaLine, RequestedBy, Revision, Role, RunId, Switch, Timestamp,
-    VoteKey, is_default,
+    GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo, InstanceSetups, Lineage,
+    LostWrites, NamedReplica, Quarantine, ReadOverride, ReplicaLine, RequestedBy, Revision, Role, RunId, Switch,
+    Timestamp, VoteKey, is_default,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -95,7 +95,7 @@ pub struct Group {
     /// The processes that could not save their role with `CONFIG REWRITE`, each with its error. See [`Group::unsaved_members`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_rewrites: BTreeMap<RunId, Arc<str>>,
-    /// `cfgserver run` starts the instances, in the role that the leader gives them.
+    /// `cfgserver run` has started an instance. See [`Group::is_under_run`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_supervised: bool,
     /// The revision of the group's last change.
@@ -421,12 +421,18 @@ impl Group {
             .map(|(address, _)| *address)
     }
 
+    /// Whether `cfgserver run` starts a member, in the role that the leader gives it. The record says only that it has started some
+    /// instance, so the member's setup decides, if that is known.
+    pub fn is_under_run(&self, member: Address, setups: &InstanceSetups) -> bool {
+        self.is_supervised && setups.get(&member).is_none_or(|setup| !setup.announces_nothing)
+    }
+
     /// Returns the members whose restart would undo a change of their role, each with the error of its `CONFIG REWRITE`.
-    pub fn unsaved_members(&self) -> impl Iterator<Item = (Address, &str)> {
+    pub fn unsaved_members(&self, setups: &InstanceSetups) -> impl Iterator<Item = (Address, &str)> {
         self.members.iter().filter_map(|(address, member)| {
             let error = self.failed_rewrites.get(member.run_id.as_ref()?)?;
             // `cfgserver run` ignores the role in the file. With `confirming-replicas`, the start fences say what is saved.
-            let is_harmless = self.is_supervised || self.manages_minimum();
+            let is_harmless = self.is_under_run(*address, setups) || self.manages_minimum();
             (self.config.rewrites_config && !is_harmless).then_some((*address, &**error))
         })
     }

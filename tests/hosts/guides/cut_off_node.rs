@@ -22,6 +22,7 @@ pub(crate) fn follow() {
 
     all_nodes_report_the_view_of_the_majority(&nodes);
     a_client_of_only_one_node_finds_the_new_primary(&nodes, &servers);
+    a_restarted_primary_is_named_only_while_no_successor_is_out_of_sight(&nodes, &servers);
 }
 
 fn all_nodes_report_the_view_of_the_majority(nodes: &[Machine; 3]) {
@@ -62,4 +63,30 @@ fn a_client_of_only_one_node_finds_the_new_primary(nodes: &[Machine; 3], servers
     servers[0].until("redis-cli INFO replication", "master_host:10.0.1.2");
     first.until("cfgserver history orders", "-> 10.0.1.2:6379");
     assert!(first.types(LOOKUP).contains("10.0.1.2"));
+}
+
+/// The primary is 10.0.1.2.
+fn a_restarted_primary_is_named_only_while_no_successor_is_out_of_sight(nodes: &[Machine; 3], servers: &[Machine; 2]) {
+    let [first, second, third] = nodes;
+    let [replica, primary] = servers;
+    first.until("cfgserver status >/dev/null && echo healthy", "healthy");
+    let names_the_primary = || first.types(LOOKUP).contains("10.0.1.2");
+    first.host.deafen(&[second.host.ip, third.host.ip, replica.host.ip]);
+    second.host.deafen(&[first.host.ip]);
+    third.host.deafen(&[first.host.ip]);
+    // The healthy look-alike: the primary has not restarted.
+    first.until("redis-cli -p 26379 SENTINEL REPLICAS orders", "s_down");
+    assert!(names_the_primary());
+
+    primary.types("redis-cli SHUTDOWN NOSAVE");
+    second.until(LOOKUP, "10.0.1.1");
+    primary.host.deafen(&[second.host.ip, third.host.ip]);
+    primary.starts_redis(6_379);
+    first.until(&format!("{LOOKUP} | grep -q 10.0.1.2 || echo withheld"), "withheld");
+    for _ in 0..10 {
+        assert!(!names_the_primary());
+        moment::last(300);
+    }
+    nodes.iter().chain(servers).for_each(|machine| machine.host.mend());
+    first.until(LOOKUP, "10.0.1.1");
 }

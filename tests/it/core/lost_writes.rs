@@ -169,3 +169,25 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     cluster.nodes[0].thaw();
     wait_known(&cluster, "what was lost is unknown: it was restarted, and has taken 1 request since");
 }
+
+/// An append-only file has no replication offset, so the nodes cannot tell what a busy primary had at its end.
+#[test]
+fn the_restart_of_a_busy_primary_is_at_most_one_entry() {
+    let Some(world) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&world, 1);
+    let mut group = Group::start_with(&world, "alpha", 2, &["appendonly yes"]);
+    cluster.monitor(&group, DOWN_AFTER_MS);
+    let old = group.members[0].port;
+    for number in 0..100 {
+        assert!(group.members[0].call(&["SET", "key", &number.to_string()]).is_ok());
+    }
+    group.members[0].kill();
+    wait_until("a replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != old);
+    let (_, screen) = cluster.nodes[0].run(&["status", "alpha"]);
+    assert!(screen.lines().count() <= 24, "{screen}");
+    group.members[0].restart();
+    group.wait_all_follow(cluster.nodes[0].primary_of("alpha"));
+    cluster.wait_healthy(&group);
+    let entries = cluster.nodes[0].lost_entries();
+    assert!(entries.len() <= 1, "{entries:?}");
+}

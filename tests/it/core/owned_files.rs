@@ -53,6 +53,39 @@ fn a_group_whose_files_are_never_rewritten_recovers_from_restarts() {
 }
 
 #[test]
+fn with_a_template_without_replicaof_only_a_write_to_a_restarted_replica_is_reported() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let members = (0..3).map(|_| Redis::start(&lab, &["appendonly yes"])).collect();
+    let mut group = Group { name: "alpha".to_owned(), members };
+    let port = group.members[0].port;
+    for replica in &group.members[1..] {
+        assert!(replica.call(&["REPLICAOF", "127.0.0.1", &port.to_string()]).is_ok());
+    }
+    assert!(group.members[0].call(&["SET", "key", "kept"]).is_ok());
+    group.wait_all_follow(port);
+    cluster.monitor(&group, 1_000);
+    assert_eq!(cluster.nodes[0].run(&["group", "set", "alpha", "config-rewrite=no"]).0, 0);
+    let templates = files(&group);
+    for index in [1, 2] {
+        group.members[index].kill();
+        group.members[index].restart();
+        wait_whole(&mut cluster, &group);
+    }
+    assert_eq!(cluster.nodes[0].lost_entries(), Vec::<String>::new());
+
+    cluster.nodes[0].freeze();
+    group.members[1].kill();
+    group.members[1].restart();
+    assert!(group.members[1].call(&["SET", "stray", "1"]).is_ok());
+    cluster.nodes[0].thaw();
+    wait_whole(&mut cluster, &group);
+    let entries = cluster.nodes[0].lost_entries();
+    assert!(entries.len() == 1 && entries[0].contains(&group.members[1].address().to_string()), "{entries:?}");
+    assert_eq!(files(&group), templates);
+}
+
+#[test]
 fn the_start_fence_needs_the_file() {
     let Some(lab) = Lab::open() else { return };
     let mut cluster = Cluster::start(&lab, 1);

@@ -288,6 +288,13 @@ impl Node {
         shown(&cfgserver().args(arguments).args(["--node", &address]).output().unwrap())
     }
 
+    /// Returns the lines of `cfgserver lost --json` that name the instance of an entry.
+    pub fn lost_entries(&self) -> Vec<String> {
+        let (code, text) = self.run(&["lost", "--json"]);
+        assert_eq!(code, 0, "{text}");
+        text.lines().filter(|line| line.contains("\"instance\":")).map(str::to_owned).collect()
+    }
+
     /// Until the node restarts, commands need a password as if they ran under another account.
     pub fn hide_local_key(&self) {
         std::fs::remove_file(self.folder().join("CFGSERVER.local-key")).unwrap();

@@ -54,7 +54,10 @@ pub(super) fn keep_near(
 /// Returns the region that a client connects from; empty if unknown.
 fn region_of_client<'a>(session: &Session, view: &'a View<'_>, regions: Regions<'a>) -> &'a str {
     // A NAT hides the address of a client outside.
-    let Some(ip) = session.peer_ip().filter(|_| session.listener_mode() != ListenerMode::Outside) else { return "" };
+    if session.listener_mode() == ListenerMode::Outside {
+        return "";
+    }
+    let Some(ip) = session.peer_ip() else { return "" };
     let region = regions.of_ip(ip);
     if !region.is_empty() || !ip.is_loopback() {
         return region;

@@ -40,8 +40,8 @@ impl ConfirmedWrites {
         let asked = group.config.confirming_replicas;
         let mut reasons = vec![degraded(group, record, &awaited, &denying_replicas(group, seen))];
         if group.config.needs_supervision()
-            && let Some((address, _)) =
-                super::disputes::setups(sources, group).iter().find(|(_, setup)| setup.is_unsupervised)
+            && let setups = super::disputes::setups(sources, group)
+            && let Some(address) = group.members.keys().find(|address| !group.is_under_run(**address, &setups))
         {
             reasons.push(format!(
                 "{address} would not start fenced: start it with cfgserver run, or set config-rewrite=yes"

@@ -19,7 +19,7 @@ use super::hosts::{Host, Hosts};
 use super::incidents::{Incident, IncidentKind, summarize};
 use super::judge::NO_KNOWN_REPLICA;
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, disputes, nodes};
+use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, disputes, nodes, regions};
 use crate::status::order_authority;
 
 /// Maximum number of names in a finding.
@@ -394,6 +394,7 @@ pub(super) fn of_group(
     let each = |kind| Vec::from_iter(issues.incidents_of(kind).filter_map(|one| summarize(&[one])));
     let mut problems = Vec::from_iter(order_authority::only_watches(sources.state));
     problems.extend(issues.failing_clients(&rows, each));
+    problems.extend(regions::lost_with(sources, group, seen));
     problems.extend(issues.at_risk(sources, &rows, &Hosts::default(), each));
     problems.extend(disputes::dissenters(sources, Some(group)));
     problems
@@ -513,7 +514,7 @@ fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
     };
     let is_barred = |row: &&GroupRow| row.condition.reason.contains(&Ineligible::PriorityZero.to_string());
     let text =
-        if groups.iter().any(is_barred) { format!("{text}. Give a replica a replica-priority above 0") } else { text };
+        if groups.iter().all(is_barred) { format!("{text}. Give a replica a replica-priority above 0") } else { text };
     let brief = |number| match alone {
         true => format!("{} no healthy replica", count_have(number, "group")),
         false => format!("{} cannot fail over", count(number, "group")),

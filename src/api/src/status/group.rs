@@ -11,8 +11,9 @@ use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
 use super::confirmed_writes::{self, ConfirmedWrites};
+use super::incidents::unknown_replica;
 use super::judge::{assess, switchover_obstacle};
-use super::lag::{receives_writes, replication_lag};
+use super::lag::{receives_writes, replication_lag, stalled_ms};
 use super::suspects::PrimaryTrouble;
 use super::write_refusals::write_refusals;
 use super::{
@@ -111,6 +112,9 @@ pub struct InstanceRow {
     pub behind_ms: Option<DurationMs>,
     /// The instance is a replica with a working replication link.
     pub follows: bool,
+    /// The replica's offset stands still while the primary's moves.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// Number of keys.
     pub keys: Option<u64>,
     #[serde(flatten)]
@@ -180,6 +184,10 @@ impl GroupStatus {
         let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
         let mut differences = successors::compare(sources.state, group, &seen, &disputes::setups(sources, group));
         differences.retain(|difference| difference.harm.is_none());
+        let unneeded_replica = match unknown_replica(sources, group, &seen) {
+            Some(text) if selection.chosen.is_some() => Some(format!("the group {text}")),
+            _ => None,
+        };
         Self {
             source: sources.source(),
             name: group.name.to_string(),
@@ -196,6 +204,12 @@ impl GroupStatus {
             notes: unproven_restart(group, seen.get(&group.primary))
                 .into_iter()
                 .chain(differences.iter().map(|one| format!("{} {}", one.successor, one.text)))
+                .chain(unneeded_replica)
+                .chain(
+                    group
+                        .unused_outside_entries()
+                        .map(|entry| format!("outside-addresses names {entry}, which is no member")),
+                )
                 .chain(confirmed_writes::notes(sources, group, &seen))
                 .chain(SetupFault::describe_all(&group.name, &SetupFault::of_trade_offs(group, &seen)))
                 .collect(),
@@ -273,6 +287,7 @@ fn instance(
         behind_bytes: lag.map(|lag| lag.bytes),
         behind_ms: lag.map(|lag| lag.ms),
         follows: receives_writes(group, address, seen),
+        is_stalled: stalled_ms(group, address, seen).is_some(),
         keys: own.map(|own| own.keys),
         memory: MemoryUse {
             memory_used: memory.used,

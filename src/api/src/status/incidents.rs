@@ -12,7 +12,7 @@ use cfgserver_model::{
 
 use super::drains::is_downtime_expected;
 use super::findings::finding;
-use super::judge::has_successor;
+use super::judge::{has_successor, without_primary};
 use super::stuck_replicas::why_stuck;
 use super::suspects::{PrimaryTrouble, Suspect};
 use super::{Finding, StatusInput, disputes};
@@ -156,7 +156,9 @@ impl<'a> Incident<'a> {
                 );
                 add(IncidentKind::WritesToReplica, Some(*address), text);
             }
-            if member.quarantine.is_none() && has_restarted_as_master(sources, group, *address, sighting) {
+            // Without a primary nothing is demoted, and the group's own finding has the remedy.
+            let is_awaited = member.quarantine.is_none() && without_primary(group, seen).is_none();
+            if is_awaited && has_restarted_as_master(sources, group, *address, sighting) {
                 let text = format!(
                     "of {name} has started as a master, because config-rewrite is off. Wait until the leader has made it a replica again"
                 );
@@ -167,7 +169,9 @@ impl<'a> Incident<'a> {
                 add(IncidentKind::ReplicaStuck, Some(*address), format!("of {name} {why}"));
             }
         }
-        if let Some(text) = unknown_replica(sources, group, seen) {
+        if let Some(text) = unknown_replica(sources, group, seen)
+            && !has_successor(sources, group, seen)
+        {
             add(IncidentKind::UnknownReplica, None, text);
         }
         if !group.config.outside.is_empty() {
@@ -191,7 +195,7 @@ impl<'a> Incident<'a> {
             );
             add(IncidentKind::Unmanaged, None, text);
         }
-        for (address, error) in group.unsaved_members() {
+        for (address, error) in group.unsaved_members(&setups) {
             let fault = SetupFault::UnwritableConfigFile(error.to_owned());
             let text = format!(
                 "of {name} {0}, and then save the role: cfgserver group add --check-rewrite {1} {address}. If another tool owns the file: \
@@ -259,13 +263,14 @@ fn has_restarted_as_master(sources: &StatusInput<'_>, group: &Group, address: Ad
     sighting.last_info.as_ref().is_some_and(|info| info.role == Role::Primary)
 }
 
-/// Describes a replica that the group needs, but that is no member because it announces a host name.
-fn unknown_replica(sources: &StatusInput<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<String> {
+/// Describes a replica that is no member because it announces a host name. That is a problem if the group needs it, and otherwise a note.
+pub(super) fn unknown_replica(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Option<String> {
     let listed = &seen.get(&group.primary)?.last_info.as_ref()?.named_replicas;
     let replica = listed.iter().find(|line| group.member_named(&line.host, line.port).is_none())?;
-    if has_successor(sources, group, seen) {
-        return None;
-    }
     let remedy = if sources.state.header().shared.resolve_hostnames {
         "Make that name resolve on the nodes' hosts"
     } else {

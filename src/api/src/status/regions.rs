@@ -73,7 +73,7 @@ impl<'a> RegionScan<'a> {
             let is_lost = seen.get(&group.primary).is_some_and(|primary| primary.verdict.is_down());
             let is_linked = receives_writes(group, *address, seen);
             if (is_linked || is_lost) && member.has_current_data() {
-                row.in_sync += u64::from(is_linked);
+                row.in_sync += u64::from(is_linked && !is_lost);
                 ready.insert(region);
             }
             if lag.ms > BEHIND_MS_MAX && self.too_old.is_none() {
@@ -229,6 +229,25 @@ impl<'a> RegionScan<'a> {
         };
         self.rows.into_iter().map(row).collect()
     }
+}
+
+/// Reports the region of a group's primary, if all of that region is lost.
+pub(super) fn lost_with(
+    sources: &StatusInput<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Option<Finding> {
+    let regions = Regions::of(sources.state)?;
+    let mut scan = RegionScan::default();
+    scan.add(sources, &regions, group, seen);
+    let lost = scan.lost()?;
+    let home = regions.of_ip(group.primary.ip);
+    let is_alive_there = |other: &Group| {
+        let seen = sources.seen(other);
+        let mut there = other.members.keys().filter(|address| regions.of_ip(address.ip) == home);
+        there.any(|address| seen.get(address).and_then(down_since).is_none())
+    };
+    if sources.state.groups().any(|other| is_alive_there(other)) { None } else { Some(lost) }
 }
 
 #[cfg(test)]

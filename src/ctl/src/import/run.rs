@@ -214,7 +214,11 @@ async fn find_tls(mut source: ImportSource) -> ImportSource {
 
 async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
     let mut link = sentinel.login.dial_kind(SENTINEL_PROBE_COMMAND, &sentinel.address, CONNECT_TIMEOUT).await?;
-    let masters = call(&mut link, &[request(["SENTINEL", "MASTERS"])]).await?;
+    let masters = link.call(&[request(["SENTINEL", "MASTERS"])], CALL_TIMEOUT).await;
+    if let Some(why) = sentinel.login.find_auth_error(&masters, 1, "--from-password-file") {
+        anyhow::bail!(why.replace("the node", "it"));
+    }
+    let masters = masters?;
     let mut live = read_masters(&masters[0])?;
     for groups in live.chunks_mut(GROUPS_AT_ONCE) {
         let ask = |words: fn(&str) -> [&str; 3]| -> Vec<Vec<Bytes>> {

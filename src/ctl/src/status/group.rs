@@ -116,7 +116,8 @@ fn findings(status: &GroupStatus, verdict: Option<&GroupVerdict>, detail: PlanDe
             problem.text.contains(warning) || problem.kind == "missing-users" && warning.starts_with(MISSING_USERS)
         };
         if !status.problems.iter().any(repeats) {
-            lines.push(format!("!  {warning}\n"));
+            let mark = if verdict.is_some() { '!' } else { ' ' };
+            lines.push(format!("{mark}  {warning}\n"));
         }
     }
     if status.condition.health == GroupHealth::Ok && !status.held_back.is_empty() {
@@ -219,6 +220,7 @@ pub(super) fn state(row: &InstanceRow) -> String {
         InstanceState::Unknown => "not seen yet".to_owned(),
     };
     let successor = match (row.is_primary, row.state, row.unfit.as_str()) {
+        (false, InstanceState::Up, "") if row.is_stalled => ", receives no writes".to_owned(),
         (false, InstanceState::Up, "") => ", could take over".to_owned(),
         (false, InstanceState::Up, unfit) => format!(", cannot take over: {unfit}"),
         _ => String::new(),

@@ -476,8 +476,10 @@ pub(super) fn regions(status: &FleetStatus) -> String {
             );
         }
     }
-    let of_keepers = status.problems.iter().chain(&status.notes);
-    for finding in of_keepers.filter(|finding| finding.kind.starts_with(KEEPER_KIND_PREFIX)) {
+    let findings = status.problems.iter().chain(&status.notes);
+    for finding in
+        findings.filter(|finding| finding.kind == "lost-region" || finding.kind.starts_with(KEEPER_KIND_PREFIX))
+    {
         let what = if finding.what == "note" { "" } else { &format!("{}: ", finding.what) };
         _ = writeln!(text, "{what}{}.", finding.text);
     }

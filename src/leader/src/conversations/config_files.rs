@@ -21,9 +21,10 @@ pub(super) async fn record_rewrite(
 ) {
     let state = context.state();
     let Some(group) = state.group(id) else { return };
+    let is_under_run = || group.is_under_run(address, &context.sightings().setups(group));
     let error = match result.map_err(SetupFault::of_rewrite) {
         Ok(()) => None,
-        Err(Some(SetupFault::UnwritableConfigFile(error))) if !group.is_supervised => {
+        Err(Some(SetupFault::UnwritableConfigFile(error))) if !is_under_run() => {
             warn!(target: "cfgserver::control", group = %group.name, %address, error, "instance cannot save its role");
             Some(error.into())
         }

@@ -176,6 +176,15 @@ mod tests {
     }
 
     #[test]
+    fn a_standstill_counts_from_the_end_of_a_resync() {
+        let linked = healthy_info("a", Role::Replica);
+        let syncing = InstanceInfo { primary_link_up: false, sync_in_progress: true, ..linked.clone() };
+        let trend = after(&[&linked, &syncing, &syncing, &linked, &linked]);
+        assert!(trend.is_standing_still);
+        assert_eq!(trend.linked_at, Instant(30_000));
+    }
+
+    #[test]
     fn clients_have_missed_a_switch_only_while_their_errors_keep_rising() {
         let since = |errors: &[u64]| {
             let info = |count: &u64| {

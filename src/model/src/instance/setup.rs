@@ -41,7 +41,7 @@ pub struct InstanceSetup {
     /// Whether `tls-auth-clients` is `yes`.
     pub demands_certificates: Option<bool>,
     /// `replica-announce-ip` is known to be empty. `cfgserver run` always sets it.
-    pub is_unsupervised: bool,
+    pub announces_nothing: bool,
 }
 
 /// `masteruser` and `masterauth`.
@@ -129,7 +129,7 @@ impl InstanceSetup {
             has_tls_port: tls_port.or(databases).map(|_| tls_port.is_some_and(|port| port != "0")),
             replicates_by_tls: tls_replication.map(|value| value == "yes"),
             demands_certificates: tls_auth_clients.map(|value| value == "yes"),
-            is_unsupervised: value(10) == Some(""),
+            announces_nothing: value(10) == Some(""),
         }
     }
 
@@ -382,6 +382,20 @@ mod tests {
             |value: Option<&str>| Reply::Array(Reply::bulks(value.into_iter().flat_map(|value| ["name", value])));
         let users = users.map(|lines| InstanceUsers::parse(lines.iter().map(String::as_str)));
         InstanceSetup::read(&values.map(reply), users)
+    }
+
+    /// An expected failure: Redis does not show its parent, so only an empty `replica-announce-ip` rules out `cfgserver run`.
+    #[test]
+    fn a_plain_instance_that_announces_an_address_passes_for_one_under_run() {
+        let group = Group { is_supervised: true, ..crate::testing::group() };
+        let is_under_run = |announced: &str| {
+            let value = |name: &str| if name == "slave-announce-ip" { announced } else { "" };
+            let replies = InstanceSetup::NAMES.map(|name| Reply::Array(Reply::bulks([name, value(name)])));
+            let setups = InstanceSetups::from([(group.primary, Arc::new(InstanceSetup::read(&replies, None)))]);
+            group.is_under_run(group.primary, &setups)
+        };
+        assert!(!is_under_run(""));
+        assert!(is_under_run("192.0.2.1"));
     }
 
     fn user(name: &str, passwords: &[&str]) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cfgserver_failover::detection::{OpinionPoll, opinion_of};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
-use cfgserver_model::{InstanceKey, InstanceSetup, Instant, NodeId, Sighting, Sightings};
+use cfgserver_model::{DurationMs, InstanceKey, InstanceSetup, Instant, NodeId, Sighting, Sightings};
 use cfgserver_protocol::{InstanceDetails, Opinion, OpinionRequest, Opinions};
 use cfgserver_raft::consensus::RaftHandle;
 use futures_util::future::join_all;
@@ -17,6 +17,8 @@ use crate::board::Board;
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// For this many rounds, a missing reply leaves the last result in force.
 const INCOMPLETE_ROUNDS_MAX: u64 = 2;
+/// The age at which a node renews the INFO that it lends to another.
+const INFO_AGE_MS_MAX: DurationMs = 2_000;
 
 /// Keeps the board's disputes up to date, and answers the other nodes.
 pub(crate) async fn exchange(board: Arc<Board>, handle: RaftHandle, clock: Clock) {
@@ -80,6 +82,10 @@ fn details_of(
     sighting: Sighting,
     now: Instant,
 ) -> Option<InstanceDetails> {
+    // The asking node reads the other members every second. With older replies, this node would notice a stalled replica much later.
+    if now.since(sighting.last_info_at?) >= INFO_AGE_MS_MAX {
+        board.request_info(group);
+    }
     let setups = board.setups(board.state().group(group)?);
     Some(InstanceDetails {
         info: String::from_utf8_lossy(&sighting.info_text()).into_owned(),

@@ -493,12 +493,13 @@ impl ProxyRegistry {
         let wanted = |known: &&RegisteredProxy| pool.is_none_or(|pool| known.report.pools.contains_key(pool));
         let matched = self.subscriptions_of_agents(now);
         let subscribed = self.hosts_of_subscribed_bdrp(now);
+        let deaf = if pool.is_none() { self.deaf_proxies(now) } else { Vec::new() };
         self.proxies
             .values()
             .filter(wanted)
             .filter(|known| !known.is_gone(now) && !matched.contains(known.report.address.as_str()))
             .map(|known| ProxyRow { unsubscribed: known.lacks_subscription(&subscribed), ..known.row(state, now) })
-            .chain(self.deaf_proxies(now).into_iter().filter(|_| pool.is_none()))
+            .chain(deaf)
             .collect()
     }
 }

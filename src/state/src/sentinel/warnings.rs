@@ -110,7 +110,8 @@ pub fn config_denied(seen: &dyn Sightings, group: &Group) -> Option<String> {
 /// Returns why a group cannot have both `confirming-replicas` and `config-rewrite no`, if an instance is known to run without `cfgserver run`.
 /// The state machine knows only whether any instance has been under it.
 pub fn unsupervised_instance(seen: &dyn Sightings, group: &Group) -> Option<String> {
-    let (address, _) = seen.setups(group).into_iter().find(|(_, setup)| setup.is_unsupervised)?;
+    let setups = seen.setups(group);
+    let address = group.members.keys().find(|address| !group.is_under_run(**address, &setups))?;
     Some(format!(
         "group {}: confirming-replicas needs config-rewrite yes, because {address} is not under cfgserver run",
         group.name

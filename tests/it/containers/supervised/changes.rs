@@ -134,3 +134,25 @@ fn an_entrypoint_may_append_arguments() {
     let pods = pods.started(&[], &[]);
     assert_eq!(pods.direct(0).call(&["CONFIG", "GET", "hz"]).field("hz"), Some("11"));
 }
+
+#[test]
+fn confirmed_writes_do_without_rewrites_only_while_every_instance_is_under_run() {
+    let Some(pods) = Pods::prepare(2) else { return };
+    let settings = ["--set", "config-rewrite=no", "--set", "confirming-replicas=1"];
+    let mut pods = pods.started(&settings, &[]);
+    let protection = |pods: &Pods| pods.node.call(&["CFG", "STATUS", "shop"]).text().to_owned();
+    wait_until("the protection is in force", FAILOVER, || protection(&pods).contains(r#""in-force":1,"#));
+    pods.kill(0);
+    pods.start_with(0, &settings, &[]);
+    pods.wait_ready();
+    assert_eq!(pods.forwarded(0).call(&["GET", "born"]).text(), "yes");
+    for pod in 0..2 {
+        assert_eq!(std::fs::read_to_string(pods.folder(pod).join("redis.conf")).unwrap(), "");
+    }
+    assert!(!protection(&pods).contains("would not start fenced"));
+
+    let primary = pods.primary().unwrap();
+    pods.stop(1 - primary);
+    pods.start_plain(1 - primary, Some(primary));
+    wait_until("status names the plain instance", FAILOVER, || protection(&pods).contains("would not start fenced"));
+}
