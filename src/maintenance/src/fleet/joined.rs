@@ -22,8 +22,6 @@ use super::{FleetPlan, RefusalCode};
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 
 const NO_KEEPER: &str = "no keeper runs in";
-const EXPERIMENTAL: &str =
-    "Joined pools are experimental. If each key can be written in one region, give its pool a home region instead.";
 
 /// INFO and permissions of an instance in a pool that is to be joined.
 #[derive(Clone, Debug)]
@@ -150,9 +148,6 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, after: &State) {
             fill: fill.map(|side| pools[side].clone()),
         };
         draft.plan.changes.push(line);
-        if !draft.plan.mind.iter().any(|warning| warning == EXPERIMENTAL) {
-            draft.plan.mind.push(EXPERIMENTAL.to_owned());
-        }
         let (on, sides) = (
             known.map_or(0, |known| known.changed),
             Some([0, 1].map(|side| (pools[side].clone(), regions[side].clone()))),

@@ -268,7 +268,6 @@ fn the_plan_names_what_cannot_be_joined() {
     let events =
         joined.replace("[pools.carts-bj]", "[defaults.redis]\nnotify-keyspace-events = \"Ex\"\n[pools.carts-bj]");
     regions.expect(&["plan", &regions.save(&events)], 2, "Otherwise evicted keys");
-    regions.expect(&["plan", &regions.save(&joined)], 2, "Joined pools are experimental");
     regions.call(BJ, &["SET", "k", "bj"]);
     regions.call(NJ, &["SET", "k", "nj"]);
     refuses(&regions, &joined, "both pools have keys");
