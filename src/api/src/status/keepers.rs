@@ -57,7 +57,7 @@ fn findings(keeper: &KeeperRow) -> Vec<Finding> {
         kind: kind.to_owned(),
         what: format!("keeper {}", keeper.report.address),
         text,
-        brief: format!("1 keeper {brief}"),
+        brief: format!("keeper {} {brief}", keeper.report.address),
         count: 1,
         names: faults.keys().map(ToString::to_string).collect(),
     };
