@@ -7,7 +7,7 @@ use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
 /// Expected failures of the simulator `groups`: a seed, and how it fails.
-const FAILING_SEEDS: [(u64, &str); 4] = [
+const FAILING_SEEDS: [(u64, &str); 5] = [
     // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
     // looks like one that has lost its files.
     (2_447, "a primary that restarted with its data stays"),
@@ -16,6 +16,8 @@ const FAILING_SEEDS: [(u64, &str); 4] = [
     // A replica crashes in the cutover of a split, and restarts as a replica of the other half's primary. It is quarantined for having
     // that group's data, and waits for an operator.
     (5_673, "a2 does not follow a1"),
+    // The same for a replica that is loading in the cutover: it refuses the order, and then resyncs from the other half.
+    (3_003_324_714_000_003_360, "a2 does not follow a1"),
     // The replica with the better priority was silent until just before the failover. It loses to one with the same offset.
     (12_542, "the best replica is chosen"),
 ];
