@@ -133,6 +133,7 @@ pub struct RelayCounters {
 pub struct Relay {
     limits: RelayLimits,
     now_ms: u64,
+    started_ms: u64,
     /// The histories of the decider and the follower. `first` has their initial marks, in the
     /// same order.
     histories: [SideHistory; 2],
@@ -232,6 +233,7 @@ impl Relay {
         Self {
             limits,
             now_ms,
+            started_ms: now_ms,
             to_decider: Outbox::new(decider.clone(), start.planned_ms),
             to_follower: Outbox::new(follower.clone(), start.planned_ms),
             orders: Vec::new(),

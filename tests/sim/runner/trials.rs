@@ -22,6 +22,14 @@ const FAILING_SEEDS: [(u64, &str); 5] = [
     (12_542, "the best replica is chosen"),
 ];
 
+/// The same for the simulator of joined pools.
+const FAILING_JOINED_SEEDS: [(u64, &str); 2] = [
+    // A region goes back to an older snapshot twice before a relay has run, and gets an increment back that it still has.
+    (4_202_367_508_000_038_284, "a write was applied twice"),
+    // In a partition, the follower replaces a hash with `SET XX`, while the decider's hash expires with its last field.
+    (4_202_367_508_000_086_782, "the sides differ"),
+];
+
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
     _ = rustix::process::nice(19);
@@ -33,11 +41,14 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
-        if simulator.name == "groups" {
-            for (seed, failure) in FAILING_SEEDS {
-                let test = name(&format!("expected_failure_seed_{seed}"));
-                trials.push(test_in_thread(test, move || check_failing_seed(simulator, seed, failure)));
-            }
+        let failing: &[(u64, &str)] = match simulator.name {
+            "groups" => &FAILING_SEEDS,
+            "joined" => &FAILING_JOINED_SEEDS,
+            _ => &[],
+        };
+        for &(seed, failure) in failing {
+            let test = name(&format!("expected_failure_seed_{seed}"));
+            trials.push(test_in_thread(test, move || check_failing_seed(simulator, seed, failure)));
         }
         for history in simulator.histories {
             let kind = history.fails_with.map_or("history", |_| "expected_failure");

@@ -21,6 +21,8 @@ const CURRENT_MS: u64 = 1_000;
 /// Maximum interval between batches to the decider while something waits for its stream to be
 /// caught up.
 const PROBE_MS: u64 = 250;
+/// How long a new relay waits for the note that gives a write its time.
+const NOTE_WAIT_MS: u64 = 4 * NOTE_INTERVAL_MS;
 
 /// The circumstances of a write on the follower.
 #[derive(Clone, Copy)]
@@ -106,7 +108,7 @@ impl Relay {
                 break;
             };
             let is_old = |item: &OutgoingItem| self.held_since_ms(&flight, item).is_some();
-            if !self.is_current() && flight.items.iter().any(is_old) {
+            if (!self.is_current() || self.awaits_note(&flight)) && flight.items.iter().any(is_old) {
                 break;
             }
             if !self.times.covers(&flight) {
@@ -139,6 +141,12 @@ impl Relay {
         (mark.applied, mark.conflicts_checked, mark.confirmed) = (self.sent, self.echoed, self.sent_seen);
         let batch = self.to_decider.close(Vec::new(), self.now_ms);
         self.orders.push(RelayOrder::Apply(RelaySide::Decider, batch));
+    }
+
+    /// Whether the note with the time of a unit from just before this relay may still come. Without it, the first write after a quiet
+    /// time would seem as old as the last note, and lose against older writes.
+    fn awaits_note(&self, flight: &InFlightUnit) -> bool {
+        self.follower_times.latest_ms(flight.end).is_none() && self.now_ms.abs_diff(self.started_ms) < NOTE_WAIT_MS
     }
 
     /// Returns the latest possible write time of a delayed item, or `None` if it was not delayed.
@@ -372,6 +380,21 @@ mod tests {
         }
         let writes = relay.reread.iter().flat_map(|flight| flight.writes());
         writes.flat_map(WriteCommand::keys).cloned().collect()
+    }
+
+    #[test]
+    fn a_write_from_just_before_the_relay_waits_a_moment_for_its_note() {
+        let side = ObservedSide { is_empty: true, ..ObservedSide::default() };
+        let start = StartPlan::plan(&[side.clone(), side], DesiredRoles::default(), None, 1, 0).unwrap();
+        let first_mark = StreamUnit { end: 200, items: vec![StreamItem::Mark(Box::new(start.marks[1].clone()))] };
+        let mut relay = Relay::new(start, Vec::new(), RelayLimits::default(), 9_000);
+        relay.on_follower_unit(write("key", 100), 9_000);
+        relay.on_follower_unit(first_mark, 9_000);
+        relay.last_echo = Some((9_000, 0));
+        relay.advance(9_050);
+        assert_eq!(relay.sent, 0);
+        relay.advance(9_500);
+        assert_eq!(relay.sent, 200);
     }
 
     #[test]
