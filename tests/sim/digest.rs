@@ -25,7 +25,8 @@ impl Digest {
         match fact {
             Fact::Committed { command, .. } => self.add((now, command)),
             Fact::OrderSent { address, order, .. } => self.add((now, address, order)),
-            Fact::VisitSent { order, .. } => self.add((now, order)),
+            Fact::VisitSent { visit, order, .. } => self.add((now, &visit.address, order)),
+            Fact::KeyDeleted { group, server, key } => self.add((now, group, server, key)),
             _ => {}
         }
     }

@@ -109,7 +109,7 @@ fn run(seed: u64, story: Story) -> Run {
             if seed % 8 == 7 {
                 world.run_in_another(seed, World::interrupt_filling)?;
             }
-            symmetry::check(seed, &mut world.story)?;
+            symmetry::check(seed, &mut world)?;
             accidents::check(seed, &mut world)
         }),
         fingerprint: vec![world.decisions.0, world.chance.next()],

@@ -5,7 +5,11 @@ use std::process::ExitCode;
 
 use cfgserver_model::defects::{Mutation, enable_only};
 
+use crate::record::Story;
 use crate::runner::{Simulator, first_failure};
+
+/// How many seeds are run with and without a mutation, to compare their digests.
+const DIGEST_SEEDS: u64 = 20;
 
 /// Where a defect is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,15 @@ impl Kind {
             Self::Full => 100,
             Self::Shards => 50,
             Self::Joined => 20_000,
+        }
+    }
+
+    /// A mutation that changes decisions in seeds that still pass, so that only `--digest` shows it there.
+    fn mutation_for_digest(self) -> Mutation {
+        match self {
+            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Full => Mutation::OffsetIgnored,
+            Self::Shards => Mutation::ShardsMoveTogether,
+            Self::Joined => Mutation::OlderWriteWins,
         }
     }
 }
@@ -199,24 +212,38 @@ pub(crate) fn run(options: &Options, simulators: &[&Simulator]) -> ExitCode {
         all += u64::from(!caught.is_empty());
         found += u64::from(!caught.is_empty() && caught.iter().all(|caught| *caught));
     }
-    if let Some(mutation) = options.mutation {
-        simulators.iter().for_each(|simulator| compare_digests(simulator, mutation));
+    let mut has_blind_digest = false;
+    for simulator in simulators {
+        if let Some(mutation) = options.mutation {
+            let changed =
+                (1..=DIGEST_SEEDS).filter(|seed| passes_with_other_digest(simulator, mutation, *seed)).count();
+            println!("{}: {changed} of {DIGEST_SEEDS} seeds pass with another digest", simulator.name);
+        } else if !options.quick {
+            has_blind_digest |= !check_digest(simulator);
+        }
     }
     println!("{found} of {all} mutations found");
-    ExitCode::from(u8::from(found < all || all == 0))
+    ExitCode::from(u8::from(found < all || all == 0 || has_blind_digest))
 }
 
-/// Prints how often `--digest` shows a mutation. A run that fails ends early, so only the others count.
-fn compare_digests(simulator: &Simulator, mutation: Mutation) {
-    const SEEDS: u64 = 20;
-    let differs = |seed: &u64| {
-        let [mutated, plain] = [Some(mutation), None].map(|mutation| {
-            enable_only(mutation);
-            (simulator.run)(*seed, crate::record::Story::default())
-        });
-        mutated.result.is_ok() && mutated.fingerprint.first() != plain.fingerprint.first()
-    };
-    println!("{}: {} of {SEEDS} seeds pass with another digest", simulator.name, (1..=SEEDS).filter(differs).count());
+/// Whether the simulator's digest shows a changed decision. Prints the first seed that does.
+fn check_digest(simulator: &Simulator) -> bool {
+    let mutation = Kind::of(simulator).mutation_for_digest();
+    let seed = (1..=DIGEST_SEEDS).find(|seed| passes_with_other_digest(simulator, mutation, *seed));
+    match seed {
+        Some(seed) => println!("{}: {mutation:?} changes the digest of seed {seed}", simulator.name),
+        None => println!("{}: {mutation:?} changes NO DIGEST of {DIGEST_SEEDS} seeds", simulator.name),
+    }
+    seed.is_some()
+}
+
+/// A run that fails ends early, which would change any digest, so only a run that passes counts.
+fn passes_with_other_digest(simulator: &Simulator, mutation: Mutation, seed: u64) -> bool {
+    let [mutated, plain] = [Some(mutation), None].map(|mutation| {
+        enable_only(mutation);
+        (simulator.run)(seed, Story::default())
+    });
+    mutated.result.is_ok() && mutated.fingerprint.first() != plain.fingerprint.first()
 }
 
 fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {

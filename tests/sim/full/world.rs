@@ -25,7 +25,7 @@ use super::leadership::Leaderships;
 use super::ledger::Ledger;
 use super::node::{self, Machine};
 use super::scene::Moment;
-use super::story::Story;
+use super::story::{Left, Story};
 use crate::core::{Core, START};
 use crate::digest::Digest;
 use crate::fact::Fact;
@@ -229,6 +229,7 @@ impl SimulatedCluster {
         }
         let now = self.now();
         for fact in &committed {
+            self.decisions.add_decision(now, fact);
             if let Fact::Committed { command, outcome, before, after, .. } = fact {
                 crate::reached::mark(&mut self.coverage, command, outcome);
                 self.clients.committed(command, before, after, (now - 20_000, now));
@@ -237,14 +238,18 @@ impl SimulatedCluster {
                 }
             }
         }
-        let sent = self.orders_sent();
+        let orders = self.story.take_orders();
+        // Only some kinds of order become facts, so the digest takes them as the nodes have logged them.
+        for left in &orders {
+            self.decisions.add((now, &left.address, &left.order));
+        }
+        let sent = self.facts_of(&orders);
         let happened = self.instances.take_facts();
         let told = self.clients.take_facts();
         self.stories();
         self.coverage.merge(&self.instances.take_coverage());
         self.coverage.merge(&self.clients.take_coverage());
         for fact in committed.iter().chain(&sent).chain(&happened).chain(&told) {
-            self.decisions.add_decision(now, fact);
             if let Fact::OrderDone { order, .. } = fact {
                 self.coverage.mark(order_name(order));
             }
@@ -254,9 +259,8 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Orders that left in this step.
-    fn orders_sent(&self) -> Vec<Fact> {
-        let orders = self.story.take_orders();
+    /// The orders that the invariants can judge.
+    fn facts_of(&self, orders: &[Left]) -> Vec<Fact> {
         let sent = orders.iter().filter_map(|left| {
             let machine = self.machines.iter().find(|machine| machine.host.name() == left.node)?;
             let applied = machine.running()?.board.state();

@@ -12,7 +12,6 @@ use cfgserver_test_support::chance::Chance;
 use super::restarts::Succession;
 use super::server::{Entry, Server, words};
 use super::world::World;
-use crate::record::Story;
 
 const APART_MS: u64 = 2_000;
 
@@ -46,13 +45,8 @@ fn values(server: &Server) -> BTreeMap<Bytes, Entry> {
     values
 }
 
-pub(super) fn check(seed: u64, story: &mut Story) -> Result<(), String> {
-    (0..2).try_for_each(|decider| {
-        let mut world = World::new(seed, std::mem::take(story));
-        let outcome = run(&mut world, Chance::new(seed), decider);
-        *story = world.story;
-        outcome
-    })
+pub(super) fn check(seed: u64, first: &mut World) -> Result<(), String> {
+    (0..2).try_for_each(|decider| first.run_in_another(seed, |world| run(world, Chance::new(seed), decider)))
 }
 
 fn run(world: &mut World, mut chance: Chance, decider: usize) -> Result<(), String> {

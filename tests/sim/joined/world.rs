@@ -232,7 +232,7 @@ impl World {
     pub(super) fn run_in_another(
         &mut self,
         seed: u64,
-        script: fn(&mut Self) -> Result<(), String>,
+        script: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
         let mut world = Self::new(seed, std::mem::take(&mut self.story));
         world.coverage = std::mem::take(&mut self.coverage);
