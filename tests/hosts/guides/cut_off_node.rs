@@ -33,6 +33,8 @@ fn all_nodes_report_the_view_of_the_majority(nodes: &[Machine; 3]) {
     }
     nodes[1].host.deafen(&[REPLICA]);
     for node in nodes {
+        // The dissenter can be named before the second node's down-after has passed.
+        node.until("cfgserver status", "no healthy replica");
         let said = node.until("cfgserver status", "reaches 10.0.1.2:6379");
         assert!(said.contains("node 3") && said.contains("no healthy replica"), "{said}");
     }

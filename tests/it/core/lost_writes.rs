@@ -142,6 +142,7 @@ fn what_cannot_be_counted_is_said_with_its_reason() {
     let text = shown(&lost(&cluster, &["alpha"])).1;
     assert!(text.contains("its replication backlog is too short"), "{text}");
 
+    cluster.wait_healthy(&group);
     group.at(new).kill();
     wait_until("a replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != new);
     group.at(new).restart();
@@ -161,6 +162,7 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     let new = write_behind_the_back(&mut cluster, &mut group, |old| assert!(old.call(&["SET", "a", "1"]).is_ok()));
     wait_known(&cluster, "1 write");
     group.wait_all_follow(new);
+    cluster.wait_healthy(&group);
 
     cluster.nodes[0].freeze();
     group.members[0].kill();

@@ -182,11 +182,7 @@ fn a_group_that_speaks_only_tls_fails_over() {
     secured.call(primary.port, &["SET", "key", "value"]);
     let replicas = [0, 1].map(|_| secured.redis(&world, Some(primary.port)));
     monitor_by_tls(node, primary.port);
-    wait_until("both replicas are on record as in sync", SOON, || {
-        let listed = node.call(&["SENTINEL", "REPLICAS", "alpha"]);
-        let in_sync = |one: &&Value| one.field("synced") == Some("1") && one.field("master-link-status") == Some("ok");
-        listed.items().iter().filter(in_sync).count() == 2
-    });
+    node.wait_in_sync("alpha", 2);
     let entry = node.call(&["SENTINEL", "MASTER", "alpha"]);
     assert_eq!((entry.field("flags"), entry.field("warning")), (Some("master"), Some("")));
     primary.process.kill();

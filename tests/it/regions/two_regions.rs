@@ -89,7 +89,7 @@ fn a_region_that_is_lost_is_taken_over_when_an_operator_says_so() {
     assert_eq!(primary(&node, "orders-0"), EAST);
     for view in [&["status"][..], &["status", "orders-0"], &["region"]] {
         let text = node.run(view).1.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(text.contains("region takeover nj"), "{text}");
+        assert!(text.contains(&format!("region takeover --node {} nj", node.address())), "{text}");
     }
     let (code, text) = region(&node, &["takeover", "nj"]);
     assert!(code == 64 && text.contains("needs --lost bj"), "{code} {text}");

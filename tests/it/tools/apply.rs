@@ -236,10 +236,7 @@ fn monitored_by_address(lab: &Lab) -> (Node, Group) {
     ] {
         assert!(node.call(words).is_ok(), "{words:?}");
     }
-    wait_until("the replica is on record as in sync", SOON, || {
-        let replicas = node.call(&["SENTINEL", "REPLICAS", "shop"]);
-        replicas.items().iter().any(|one| one.field("synced") == Some("1"))
-    });
+    node.wait_in_sync("shop", 1);
     (node, group)
 }
 

@@ -90,20 +90,11 @@ impl Cluster {
     pub fn wait_healthy(&mut self, group: &Group) {
         let replicas = group.members.len() - 1;
         for node in self.nodes.iter_mut().filter_map(|node| node.is_running().then_some(node)) {
-            wait_until(&format!("node {} sees {} healthy", node.id, group.name), SOON, || {
-                let flags = |answer: &Value| answer.field("flags").unwrap_or_default().to_owned();
-                let primary = node.try_call(&["SENTINEL", "MASTER", &group.name]);
-                let listed = node.try_call(&["SENTINEL", "REPLICAS", &group.name]);
-                let listed = listed.unwrap_or(Value::Null);
-                // On record as in sync: what was only seen is lost with the nodes.
-                let healthy = |one: &&Value| {
-                    let fact = |name: &str, value: &str| one.field(name) == Some(value);
-                    flags(one) == "slave" && fact("master-link-status", "ok") && fact("synced", "1")
-                };
-                primary.is_some_and(|answer| flags(&answer) == "master" && answer.field("failover-state").is_none())
-                    && listed.items().len() == replicas
-                    && listed.items().iter().filter(healthy).count() == replicas
+            wait_until(&format!("node {} lists the members of {}", node.id, group.name), SOON, || {
+                node.try_call(&["SENTINEL", "REPLICAS", &group.name])
+                    .is_some_and(|listed| listed.items().len() == replicas)
             });
+            node.wait_in_sync(&group.name, replicas);
         }
     }
 

@@ -1,7 +1,7 @@
 //! A cfgserver node as a real process.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 use std::sync::Mutex;
@@ -209,6 +209,17 @@ impl Node {
         assert_eq!(code, 0, "{applied}");
     }
 
+    /// Waits until the node sees a healthy primary without an open failover, and this many replicas that could replace it.
+    #[track_caller]
+    pub fn wait_in_sync(&self, group: &str, replicas: usize) {
+        wait_until(&format!("node {} sees {replicas} replicas of {group} in sync", self.id), SOON, || {
+            let primary = self.try_call(&["SENTINEL", "MASTER", group]).unwrap_or(Value::Null);
+            let listed = self.try_call(&["SENTINEL", "REPLICAS", group]).unwrap_or(Value::Null);
+            let is_settled = primary.field("flags") == Some("master") && primary.field("failover-state").is_none();
+            is_settled && listed.items().iter().filter(|replica| is_in_sync(replica, &primary)).count() == replicas
+        });
+    }
+
     #[track_caller]
     pub fn client(&self) -> Client {
         self.connect().unwrap_or_else(|error| panic!("node {}: {error}", self.id))
@@ -389,4 +400,18 @@ pub fn without_settings(program: &str) -> Command {
         }
     }
     command
+}
+
+/// Whether an entry of `SENTINEL REPLICAS` is on record as in sync, and was last seen linked to this primary. A link that the node
+/// saw before a failover does not count.
+fn is_in_sync(replica: &Value, primary: &Value) -> bool {
+    let has = |name: &str, value: &str| replica.field(name) == Some(value);
+    let is_linked = has("flags", "slave") && has("master-link-status", "ok") && has("synced", "1");
+    let ip = |text: Option<&str>| text?.parse::<IpAddr>().ok();
+    let is_same_host = match (ip(replica.field("master-host")), ip(primary.field("ip"))) {
+        (Some(upstream), Some(primary)) => upstream == primary,
+        // A host name can stand for any address.
+        _ => true,
+    };
+    is_linked && is_same_host && replica.field("master-port") == primary.field("port")
 }

@@ -47,24 +47,9 @@ impl NamedFleet {
             format!("[groups.{name}]\ndown-after-milliseconds = 1000\ninstances = {addresses:?}\n")
         };
         fleet.cluster.nodes[0].apply_fleet(&(group("alpha", &fleet.alpha) + &group("beta", &fleet.beta)));
-        fleet.wait_in_sync("alpha", 2);
-        fleet.wait_in_sync("beta", 1);
+        fleet.cluster.nodes[0].wait_in_sync("alpha", 2);
+        fleet.cluster.nodes[0].wait_in_sync("beta", 1);
         Some(fleet)
-    }
-
-    /// Waits until a group has this many replicas that could be promoted, and no open failover.
-    pub(super) fn wait_in_sync(&self, group: &str, replicas: usize) {
-        let node = &self.cluster.nodes[0];
-        wait_until("the replicas are in sync", SOON, || {
-            let primary = node.call(&["SENTINEL", "MASTER", group]);
-            let is_ready = |replica: &&Value| {
-                let fields = ["flags", "synced", "master-link-status", "master-host"].map(|name| replica.field(name));
-                fields == [Some("slave"), Some("1"), Some("ok"), primary.field("ip")]
-            };
-            let listed = node.call(&["SENTINEL", "REPLICAS", group]);
-            let is_settled = primary.field("flags") == Some("master") && primary.field("failover-state").is_none();
-            is_settled && listed.items().iter().filter(is_ready).count() == replicas
-        });
     }
 
     /// The index of the primary in `alpha`.

@@ -142,7 +142,7 @@ fn no_acknowledged_key_is_lost_whatever_the_options() {
         all_serve("after a switchover");
         assert_eq!(proxies.each_ref().map(|proxy| starts(&proxy.agent)), before, "restarts");
         for (replicas, signal) in [(2, "STOP"), (1, "KILL")] {
-            fleet.wait_in_sync("alpha", replicas);
+            fleet.cluster.nodes[0].wait_in_sync("alpha", replicas);
             let old = fleet.primary();
             // Replication is asynchronous: a write that no replica has yet would be lost behind any proxy.
             let closed = gate.write();

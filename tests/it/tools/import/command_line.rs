@@ -178,7 +178,7 @@ fn passwords_come_from_files_or_the_environment_and_are_never_printed() {
     let node = Node::alone(&world);
     let from = format!("127.0.0.1:{}", sentinel.port);
     let locked = import(node.port, &["--from", &from]);
-    assert!(text(&locked.stderr).contains("error reply: NOAUTH"), "{}", text(&locked.stderr));
+    assert!(text(&locked.stderr).contains("password: --from-password-file"), "{}", text(&locked.stderr));
     let secret = |name: &str, content: &str, mode: u32| {
         let path = world.folder().join(name);
         std::fs::write(&path, content).unwrap();
@@ -190,7 +190,7 @@ fn passwords_come_from_files_or_the_environment_and_are_never_printed() {
     assert!(text(&refused.stderr).contains("from-password-file"), "{}", text(&refused.stderr));
     let wrong = secret("wrong", "hush-wrong", 0o600);
     let refused = import(node.port, &["--from", &from, "--from-password-file", shown(&wrong)]);
-    assert!(text(&refused.stderr).contains("WRONGPASS"), "{}", text(&refused.stderr));
+    assert!(text(&refused.stderr).contains("rejected user default or its password"), "{}", text(&refused.stderr));
 
     let of_instances = secret("instances", "hush-instance\n", 0o600);
     let mut command = cfgserver();
