@@ -8,7 +8,8 @@
 //! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
 //! | `Stale`, `Unproven` | no | no | yes |
 //!
-//! A grade rests on run ids, replication ids, offsets and times, and on the dropped keys that `facts/missing_keys.rs` finds.
+//! A grade rests on run ids, replication ids, offsets and times, on whether the member has any keys, and on the dropped keys that
+//! `facts/missing_keys.rs` finds.
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::facts::group::Facts;
