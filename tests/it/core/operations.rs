@@ -115,6 +115,25 @@ fn a_planned_switch_without_a_good_replica_is_refused() {
 }
 
 #[test]
+fn a_restarted_survivor_names_no_dead_leader_and_blames_no_quorum() {
+    let Some(world) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&world, 3);
+    let group = Group::start(&world, "alpha", 1);
+    cluster.monitor(&group, 1_000);
+    let survivor = cluster.followers()[0];
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    let survivor = &mut cluster.nodes[survivor];
+    survivor.start();
+    wait_until("the survivor gives up its last leader", FAILOVER, || survivor.info("raft_leader") == "0");
+    let mut said = String::new();
+    wait_until("the other nodes count as down", FAILOVER, || {
+        said = survivor.run(&["status"]).1;
+        said.contains("1 of 3 nodes")
+    });
+    assert!(said.contains("no leader") && !said.contains("leader node") && !said.contains("quorum"), "{said}");
+}
+
+#[test]
 fn reset_drops_replicas_that_are_gone_and_keeps_those_that_are_there() {
     let Some(world) = Lab::open() else { return };
     let mut cluster = Cluster::start(&world, 3);
