@@ -141,6 +141,13 @@ pub const BESIDE_SENTINELS: &str = "--beside-sentinels";
 pub const ONLY_SETTINGS: &str = "settings";
 
 impl Fleet {
+    /// Returns the settings of the defaults, the pools and the groups.
+    pub fn settings(&self) -> impl Iterator<Item = &Setting> {
+        let of_groups = self.groups.values().map(|group| &group.own);
+        let levels = [&self.defaults].into_iter().chain(self.pool_settings.values()).chain(of_groups);
+        levels.flat_map(|overrides| &overrides.settings)
+    }
+
     /// Returns a hash of the file's content that ignores comments, ordering, and the addresses that
     /// host names resolve to.
     pub fn digest(&self) -> String {

@@ -134,7 +134,8 @@ impl<'a> RequestRow<'a> {
             Write::Fleet(request) => {
                 let handler = service(|leader, by| leader.fleet(request.as_ref().clone(), by));
                 let is_basic = request.fleet.redis_clusters.values().all(RedisClusterConfig::is_basic);
-                let level = if is_basic { 3 } else { CLUSTER_REPAIRS_LEVEL };
+                let without_settings = if is_basic { 3 } else { CLUSTER_REPAIRS_LEVEL };
+                let level = request.fleet.settings().map(settings::level).fold(without_settings, u32::max);
                 row(level, Long, Admin, LowDiskPolicy::refused_if(request.apply), handler)
             }
             Write::Planned(request) => {
@@ -170,5 +171,31 @@ impl<'a> RequestRow<'a> {
                 row(level, limit, Admin, Allowed, Handler::Admin(request))
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::Setting;
+    use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};
+
+    use super::*;
+
+    fn level_of(fleet: Fleet) -> u32 {
+        RequestRow::of(&Write::Fleet(Box::new(FleetRequest { fleet, ..FleetRequest::default() }))).level
+    }
+
+    #[test]
+    fn a_fleet_file_needs_a_leader_that_knows_its_settings() {
+        let setting = Setting::BusyDownAfterMs(30_000);
+        let wanted = settings::level(&setting);
+        assert!(level_of(Fleet::default()) < wanted);
+
+        let defaults = Fleet { defaults: vec![setting.clone()].into(), ..Fleet::default() };
+        assert_eq!(level_of(defaults), wanted);
+        let group = FleetGroup::new([], vec![setting].into());
+        let own = Fleet { groups: [(GroupName::new("orders").unwrap(), group)].into(), ..Fleet::default() };
+        assert_eq!(level_of(own), wanted);
     }
 }
