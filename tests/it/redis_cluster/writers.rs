@@ -142,36 +142,37 @@ impl Writer {
     fn call(&mut self, words: &[&str]) -> Value {
         wait_for("a shard answers", FAILOVER, || {
             let reply = self.follow(words);
-            if reply.is_none() {
+            if let Err(error) = &reply {
+                eprintln!("a client got an error from {}: {error}", self.addresses[0]);
                 self.shared.errors.fetch_add(1, Ordering::Relaxed);
                 self.clients.remove(&self.addresses[0]);
                 self.addresses.rotate_left(1);
             }
-            reply
+            reply.ok()
         })
     }
 
-    /// The reply after as many redirections as cluster clients follow; `None` for an error.
-    fn follow(&mut self, words: &[&str]) -> Option<Value> {
+    /// The reply after as many redirections as cluster clients follow.
+    fn follow(&mut self, words: &[&str]) -> Result<Value, String> {
         let mut asks = false;
         for _ in 0..REDIRECTIONS_MAX {
-            let Ok(reply) = self.try_call(words, asks) else {
-                self.forgive_if_killed(self.addresses[0]);
-                return None;
-            };
-            let error = match reply {
-                Value::Error(error) => error,
-                reply => return Some(reply),
+            let error = match self.try_call(words, asks) {
+                Ok(Value::Error(error)) => error,
+                Ok(reply) => return Ok(reply),
+                Err(error) => {
+                    self.forgive_if_killed(self.addresses[0]);
+                    return Err(error.to_string());
+                }
             };
             let [code @ ("MOVED" | "ASK"), _, address] = Vec::from_iter(error.split(' '))[..] else {
-                return None;
+                return Err(error);
             };
             let address = address.parse().unwrap();
             self.addresses.retain(|other| *other != address);
             self.addresses.insert(0, address);
             asks = code == "ASK";
         }
-        None
+        Err("too many redirections".to_owned())
     }
 
     fn forgive_if_killed(&mut self, address: SocketAddr) {
