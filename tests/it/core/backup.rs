@@ -181,19 +181,24 @@ fn a_node_gets_another_address_and_stays_a_member() {
     let world = Lab::bare();
     let mut cluster = Cluster::start(&world, 3);
     monitor(&cluster.nodes[0], "alpha", "11");
+    let leader = cluster.leader();
     let follower = cluster.followers()[0];
+    // A follower that has stored an entry remembers its leader.
+    cluster.wait_primary("alpha", 11);
     let id = cluster.nodes[follower].id.to_string();
     cluster.nodes[follower].terminate();
     cluster.nodes[follower].move_to(world.port());
     cluster.nodes[follower].start();
     let address = format!("127.0.0.1:{}", cluster.nodes[follower].port);
-    let leader = cluster.leader();
     let node = &cluster.nodes[leader];
     let nowhere = node.call(&["CFG", "NODE", "MOVE", &id, "127.0.0.1:9"]);
     assert!(nowhere.is_error(), "{nowhere}");
-    wait_until("the node is found at its new address", SOON, || {
-        node.call(&["CFG", "NODE", "MOVE", &id, &address]).is_ok()
+    let moved = &cluster.nodes[follower];
+    wait_until("the moved node misses its leader", SOON, || {
+        moved.try_call(&["CFG", "NODES"]).is_some() && moved.info("raft_leader") == "0"
     });
+    let (code, said) = moved.run(&["node", "move", &id, &address]);
+    assert_eq!(code, 0, "{said}");
     monitor(&cluster.nodes[leader], "beta", "12");
     wait_until("it gets what is new", FAILOVER, || cluster.nodes[follower].primary_of("beta") == 12);
 }

@@ -149,13 +149,12 @@ impl RaftHandle {
     /// majority still considers itself the leader.
     fn heard_leader(&self, metrics: &Metrics) -> Option<NodeId> {
         let leader = metrics.current_leader?;
-        let is_heard = if metrics.state == ServerState::Leader {
-            led_majority_ms(metrics).is_none_or(|ms| ms <= PEER_DOWN_MS)
-        } else {
-            self.core.hears_leader(leader)
-        };
-        let has_majority = self.core.majority_ms().is_none_or(|ms| ms <= PEER_DOWN_MS);
-        (is_heard && has_majority).then_some(leader)
+        // A restarted node remembers its last leader, whose silence counts from the start.
+        let since_start = || Some(self.core.clock.now().since(self.core.contacts.peer(leader)?.known_since));
+        let leader_ms = self.contact_ms(metrics).or_else(since_start).unwrap_or(0);
+        let majority_ms = self.core.majority_ms().unwrap_or(0);
+        let is_heard = leader_ms.max(majority_ms) <= PEER_DOWN_MS;
+        is_heard.then_some(leader)
     }
 
     fn contact_ms(&self, metrics: &Metrics) -> Option<DurationMs> {

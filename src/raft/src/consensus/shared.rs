@@ -296,13 +296,6 @@ impl ConsensusCore {
         self.majority_ms().map_or(0, |age_ms| lease_ms.saturating_sub(age_ms))
     }
 
-    /// Whether messages of `leader` still arrive. A restarted node remembers its last leader, and waits for the first message as
-    /// long as for any other.
-    pub(super) fn hears_leader(&self, leader: NodeId) -> bool {
-        let since = self.contacts.leader().or_else(|| Some(self.contacts.peer(leader)?.known_since));
-        since.is_none_or(|since| self.clock.now().since(since) <= PEER_DOWN_MS)
-    }
-
     /// How long ago a majority answered a leader, as far as this node knows; `None`: never.
     pub(super) fn majority_ms(&self) -> Option<DurationMs> {
         let own_ms = led_majority_ms(&borrow_metrics(&self.raft.metrics()));

@@ -14,6 +14,7 @@ use cfgserver_protocol::{
 use cfgserver_state::{Command, CommandOutcome, Entry, State};
 use openraft::errors::{ClientWriteError, RaftError};
 
+use super::handle::PEER_DOWN_MS;
 use super::records::{decode, encode};
 use super::requests::{Handler, RequestRow};
 use super::sequences::done;
@@ -205,7 +206,7 @@ impl ConsensusCore {
         loop {
             let leadership = *self.leadership.borrow();
             // Ignore a silent leader: Raft reports it until the next election, and a forwarded write would hang.
-            let leader = leadership.leader.filter(|leader| *leader == self.me || self.hears_leader(*leader));
+            let leader = leadership.leader.filter(|leader| *leader == self.me || self.hears_leader());
             if leader.is_some() {
                 led_at = self.clock.now();
             }
@@ -222,6 +223,12 @@ impl ConsensusCore {
             let changed = changes.wait_for(|now| *now != leadership);
             _ = tokio::time::timeout(RETRY_BACKOFF.min(self.time_until(until)), changed).await;
         }
+    }
+
+    /// A node that was restarted at another address hears no leader, but must be able to forward its own move.
+    fn hears_leader(&self) -> bool {
+        let heard = self.contacts.leader();
+        heard.is_none_or(|heard| self.clock.now().since(heard) <= PEER_DOWN_MS)
     }
 
     async fn forward(
