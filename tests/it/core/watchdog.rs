@@ -57,13 +57,25 @@ fn failovers_resume_when_a_stuck_leader_has_exited() {
     cluster.wait_primary("orders", successor);
 }
 
-/// Leaves a node only the CPU time that an endless loop on the same core does not want.
-fn starve(lab: &Lab, node: &Node) -> Process {
+/// The cores that the test may use, as `taskset` takes them.
+fn allowed_cores() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let cpus = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    let cpu = cpus.unwrap().trim().split([',', '-']).next().unwrap();
-    let id = node.info("process_id");
-    for words in [["taskset", "-acp", cpu, &id], ["chrt", "-aip", "0", &id]] {
+    status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim().to_owned()
+}
+
+/// Undoes [`starve`], or any other load on that core would keep starving the process.
+fn stop_starving(id: &str) {
+    let done = Command::new("taskset").args(["-acp", &allowed_cores(), id]).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    // Only root may raise a priority again. For other users, the idle time of all cores has to do.
+    Command::new("chrt").args(["-aop", "0", id]).output().unwrap();
+}
+
+/// Leaves a process only the CPU time that an endless loop on the same core does not want.
+fn starve(lab: &Lab, id: &str) -> Process {
+    let cores = allowed_cores();
+    let cpu = cores.split([',', '-']).next().unwrap();
+    for words in [["taskset", "-acp", cpu, id], ["chrt", "-aip", "0", id]] {
         let done = Command::new(words[0]).args(&words[1..]).output().unwrap();
         assert!(done.status.success(), "{done:?}");
     }
@@ -82,7 +94,8 @@ fn a_slow_disk_a_paused_machine_and_a_busy_host_end_no_node() {
     writer.send(&write).unwrap();
     paused.freeze();
     let mut reader = starved.client();
-    let busy = starve(&lab, &starved);
+    let starved_id = starved.info("process_id");
+    let busy = starve(&lab, &starved_id);
     // Work that the client thread does in one go, and that takes it longer than the test with so little CPU.
     let work = format!("CLIENT REPLY OFF\r\n{}", "COMMAND DOCS\r\n".repeat(500));
     reader.send_bytes(work.as_bytes()).unwrap();
@@ -92,6 +105,7 @@ fn a_slow_disk_a_paused_machine_and_a_busy_host_end_no_node() {
     slow.disarm();
     paused.thaw();
     drop((busy, reader));
+    stop_starving(&starved_id);
     for node in [&mut slow, &mut paused, &mut starved] {
         wait_until("the node takes writes again", FAILOVER, || {
             assert!(node.is_running());
