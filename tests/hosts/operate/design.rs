@@ -53,7 +53,7 @@ pub(crate) struct Design {
     pub(crate) protects_writes: bool,
     /// Its instances run under `cfgserver run`, and its client writes through their forwarders.
     pub(crate) is_supervised: bool,
-    /// The group has `config-rewrite no`, so its instances restart with the files that they were first given.
+    /// The group has `config-rewrite no`, so its instances restart with files from a template.
     pub(crate) keeps_files: bool,
 }
 

@@ -355,6 +355,7 @@ impl Fleet {
     pub(crate) fn launch(&mut self, addresses: &[SocketAddr]) {
         for group in &mut self.groups {
             let newest = group.members.iter().map(|member| member.release).max();
+            let keeps_files = DESIGNS.iter().any(|design| design.name == group.name && design.keeps_files);
             let members = group.members.iter_mut();
             for server in members.filter(|member| addresses.contains(&member.address)) {
                 if server.process.is_running() {
@@ -362,6 +363,9 @@ impl Fleet {
                 }
                 if server.needs_upgrade() {
                     server.release = newest.unwrap_or(server.release);
+                }
+                if keeps_files {
+                    server.write_template(&self.file.redis_settings(&group.name));
                 }
                 server.launch(&self.programs);
             }

@@ -9,6 +9,7 @@ use cfgserver_test_support::checkers::writes::ip;
 use cfgserver_test_support::client::{Client, Value};
 
 use super::design::host_name;
+use super::fleet_file::Values;
 use super::operator;
 use super::process::ServerProcess;
 use super::releases::{Programs, Release};
@@ -147,6 +148,12 @@ impl Server {
     /// Takes away what was written into its configuration since it was first started, as a new container does.
     pub(crate) fn forget(&self) {
         fs::write(self.folder.join("redis.conf"), self.settings(&self.options)).unwrap();
+    }
+
+    /// Writes its configuration with the fleet file's settings, as the manual asks of a tool that owns `redis.conf`.
+    pub(crate) fn write_template(&self, settings: &Values) {
+        let lines: String = settings.iter().map(|(name, value)| format!("{name} {value}\n")).collect();
+        fs::write(self.folder.join("redis.conf"), self.settings(&self.options) + &lines).unwrap();
     }
 
     /// Sets its wall clock: "-3600" is an hour back. It must have been started with one.
