@@ -308,7 +308,11 @@ impl Node {
 
     /// Until the node restarts, commands need a password as if they ran under another account.
     pub fn hide_local_key(&self) {
-        std::fs::remove_file(self.folder().join("CFGSERVER.local-key")).unwrap();
+        let key = self.folder().join("CFGSERVER.local-key");
+        // Earlier releases have none.
+        if key.exists() {
+            std::fs::remove_file(key).unwrap();
+        }
     }
 
     /// Everything that the node logged, over all its starts.

@@ -69,6 +69,7 @@ fn environment_variables_stay_compatible() {
     let locked = Node::alone(&lab);
     // The reply is ignored: a release without users refuses this command, and every login too.
     locked.call(&["ACL", "SETUSER", "default", &format!(">{PASSWORD}")]);
+    locked.hide_local_key();
     sandbox.define("locked", "127.0.0.1", locked.port);
     let node = Node::alone(&lab);
     sandbox.define("node", "127.0.0.1", node.port);
