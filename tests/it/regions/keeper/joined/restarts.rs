@@ -49,12 +49,13 @@ fn the_first_writes_after_a_long_load_are_in_the_stream_and_no_busy_counter_is_l
     wait_until("the keeper has created the backlog", SOON, || regions.primary(NJ).info("repl_backlog_active") == "1");
     regions.call(NJ, &["SET", "old:1", "new"]);
     let log = regions.keepers[NJ].folder.join("log");
-    let syncs = || std::fs::read_to_string(&log).unwrap().matches("initial sync complete").count();
+    // The relay restarts when the resync hands the authority back, at times before it has logged the end of the sync.
+    let has_ended = || std::fs::read_to_string(&log).unwrap().contains("the other region is now authoritative");
     wait_until("the resync ends", FAILOVER, || {
         for side in [BJ, NJ] {
             regions.call(side, &["INCR", "busy"]);
         }
-        syncs() == 2
+        has_ended()
     });
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "old:1"), "new");
