@@ -9,7 +9,7 @@ use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
+use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, RefusalCode};
 use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::text::{count, format_duration};
 use cfgserver_redis::request;
@@ -130,22 +130,32 @@ pub(super) fn moved_groups(plan: &FleetPlan) -> BTreeSet<String> {
     moved.collect()
 }
 
-/// Whether the moves in `begun` were aborted: the new plan contains one of them again, or can no
-/// longer plan them.
+/// Whether the moves of the groups in `begun` were aborted: the new plan would move or create one of them again, or can
+/// no longer do that. Its other refusals prove nothing, because a later `apply` may have changed the rest of the fleet.
 pub(super) fn was_aborted(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
-    let codes = [RefusalCode::CannotSplit, RefusalCode::CannotJoin, RefusalCode::MovesKeys];
-    let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
-    !begun.is_empty() && (is_refused || !moved_groups(plan).is_disjoint(begun))
+    let is_added = |change: &FleetPlanLine| matches!(change, FleetPlanLine::AddGroup { group, .. } if begun.contains(group.as_str()));
+    let is_refused = |refusal: &FleetRefusal| match (&refusal.code, refusal.place.as_slice()) {
+        // This one names the group to be split, not the new one. The file asks for no split that was not accepted.
+        (RefusalCode::CannotSplit, _) => !begun.is_empty(),
+        (RefusalCode::CannotJoin, [section, group]) => section == "groups" && begun.contains(group),
+        _ => false,
+    };
+    plan.refused.iter().any(is_refused) || plan.changes.iter().any(is_added) || !moved_groups(plan).is_disjoint(begun)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use cfgserver_maintenance::fleet::FleetRefusal;
-    use cfgserver_model::GroupName;
     use cfgserver_model::pools::PoolName;
+    use cfgserver_model::{GroupMode, GroupName};
 
     use super::*;
+
+    fn refused(code: RefusalCode, place: &[&str]) -> FleetPlan {
+        let place = place.iter().map(ToString::to_string).collect();
+        let refusal = FleetRefusal { code, place, lines: Vec::new(), option: String::new() };
+        FleetPlan { refused: vec![refusal], ..FleetPlan::default() }
+    }
 
     #[test]
     fn a_split_that_is_planned_anew_or_refused_was_given_up() {
@@ -158,14 +168,29 @@ mod tests {
             keys: String::new(),
         };
         let anew = FleetPlan { changes: vec![split], ..FleetPlan::default() };
-        let refused = |code| FleetPlan {
-            refused: vec![FleetRefusal { code, place: Vec::new(), lines: Vec::new(), option: String::new() }],
-            ..FleetPlan::default()
-        };
         let begun = moved_groups(&anew);
         assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
-        assert!(was_aborted(&anew, &begun) && was_aborted(&refused(RefusalCode::CannotSplit), &begun));
-        assert!(!was_aborted(&refused(RefusalCode::Invalid), &begun) && !was_aborted(&FleetPlan::default(), &begun));
-        assert!(!was_aborted(&refused(RefusalCode::CannotSplit), &BTreeSet::new()), "it had begun nothing");
+        let cannot_split = refused(RefusalCode::CannotSplit, &["groups", "g"]);
+        assert!(was_aborted(&anew, &begun) && was_aborted(&cannot_split, &begun));
+        assert!(!was_aborted(&refused(RefusalCode::Invalid, &[]), &begun));
+        assert!(!was_aborted(&FleetPlan::default(), &begun));
+        assert!(!was_aborted(&cannot_split, &BTreeSet::new()), "it had begun nothing");
+    }
+
+    #[test]
+    fn only_what_the_plan_says_of_a_moved_group_shows_that_its_move_was_aborted() {
+        let begun = BTreeSet::from(["moved".to_owned()]);
+        let added = |name| {
+            let (group, primary) = (GroupName::new(name).unwrap(), "10.0.0.1:6379".parse().unwrap());
+            let line = FleetPlanLine::AddGroup { group, primary, replicas: Vec::new(), mode: GroupMode::default() };
+            FleetPlan { changes: vec![line], ..FleetPlan::default() }
+        };
+        assert!(was_aborted(&refused(RefusalCode::CannotJoin, &["groups", "moved"]), &begun));
+        assert!(was_aborted(&added("moved"), &begun));
+
+        let split_by_a_later_apply = refused(RefusalCode::MovesKeys, &["pools", "sigma", "b-s2"]);
+        assert!(!was_aborted(&split_by_a_later_apply, &begun));
+        assert!(!was_aborted(&refused(RefusalCode::CannotJoin, &["groups", "other"]), &begun));
+        assert!(!was_aborted(&added("other"), &begun));
     }
 }
