@@ -10,7 +10,9 @@ use cfgserver_ctl::fleet_file::PlanDetail;
 use cfgserver_ctl::status::{Screen, StatusView, show, show_group};
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
-use cfgserver_model::{AutoFailover, GroupMode, NodeWarnings, Role, Setting, Timestamp, WriteRefusal};
+use cfgserver_model::{
+    AutoFailover, FullSyncRequest, GroupMode, NodeWarnings, Role, Setting, Timestamp, Unlinked, WriteRefusal,
+};
 use cfgserver_test_support::{bench_limit, now};
 
 use super::constructed::ConstructedFleet;
@@ -444,6 +446,27 @@ fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
     let behind = problems.iter().find(|problem| problem.kind == "region-behind").unwrap();
     let cure = "runs Redis 7.0.15, which cannot load the data of 8.8.0: upgrade it";
     assert!(behind.text.ends_with(cure), "{behind:?}");
+}
+
+/// A replica that has been reported should stay so until it is in sync. But the first transfer that INFO shows looks like
+/// the end of the trouble, because it is the only sign that a remedy has worked.
+#[test]
+fn expected_failure_a_stuck_replica_is_not_reported_just_after_its_first_visible_transfer() {
+    let mut fleet = fleet();
+    let primary = fleet.seen("orders-server017", Role::Primary);
+    let now = primary.last_info_at.unwrap();
+    let request = |seconds: u64| FullSyncRequest { at: now.minus(seconds * 1_000), offset: 0 };
+    Arc::make_mut(&mut primary.trend).full_syncs = (0..30).rev().map(request).collect();
+    primary.continuity.ready_at = now.minus(30_000);
+    let mut is_reported = |idle_ms, failed_transfers| {
+        let replica = fleet.seen("orders-server017", Role::Replica);
+        Arc::make_mut(replica.last_info.as_mut().unwrap()).primary_link_up = false;
+        let (since, busy_at) = (now.minus(30_000), now.minus(idle_ms));
+        Arc::make_mut(&mut replica.trend).unlinked = Some(Unlinked { since, busy_at, failed_transfers });
+        kinds(&fleet.status()).contains(&"replica-stuck")
+    };
+    assert!(is_reported(30_000, 0) && is_reported(1_000, 2));
+    assert!(!is_reported(1_000, 1), "this still fails");
 }
 
 #[test]

@@ -184,7 +184,13 @@ pub(super) const INCIDENTS: &[Incident] = &[
             let group = Group { name: GROUP.to_owned(), members: vec![primary] };
             Some(Scene::of(lab, replicas.into_iter().fold(group, with_replica), &[]))
         },
-        accident: |scene| scene.replica().upgrade(Path::new("redis-server")),
+        accident: |scene| {
+            // Transfers of three seconds, with Redis's default pause between them, so that INFO shows each.
+            add_keys(scene.primary(), 15);
+            set(scene.primary(), "rdb-key-save-delay", "200000");
+            set(scene.primary(), "repl-diskless-sync-delay", "5");
+            scene.replica().upgrade(Path::new("redis-server"));
+        },
         kind: "replica-stuck",
         words: &["cannot load the data of", "upgrade"],
         on_page: "cannot load the data of",
