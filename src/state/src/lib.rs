@@ -85,7 +85,6 @@ pub use members::{DesiredMembers, MembersChange};
 pub use message_pack::{decode_exact, encode_after, pack};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
 pub use planned::{NewDrain, PlannedWorkChange};
-pub use reads::BEFORE_PROMOTION;
 pub use record::{RecordError, StateRecord};
 pub use redis_clusters::{
     AppliedRedisCluster, CLUSTER_REPAIRS_LEVEL, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardGoalUpdates,

@@ -8,9 +8,6 @@ use cfgserver_model::{Address, Group, GroupName, ReadOverride, Timestamp};
 use crate::apply::ApplyContext;
 use crate::{AppliedFile, Rejection, State};
 
-/// The reason of the override with which the leader moves reads off a replica before it promotes it.
-pub const BEFORE_PROMOTION: &str = "about to be promoted";
-
 impl State {
     /// Whether reads should move off a replica if they have anywhere else to go: its host is drained, it is leaving its
     /// group, or an override says so.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::{Pool, PoolName, ReadEligibility, read_eligibility};
 use cfgserver_model::{Address, GroupId, GroupName, Instant, Sighting, Timestamp};
-use cfgserver_state::{BEFORE_PROMOTION, State};
+use cfgserver_state::State;
 
 /// Tracks the replicas that are waiting to serve reads again. A new leader restarts the wait.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl ReadReplicaTracker {
             let mut last = None;
             for (address, member) in group.replicas() {
                 let decided = member.reads.as_ref().filter(|reads| reads.is_active(wall));
-                let decided = decided.filter(|reads| *reads.reason != *BEFORE_PROMOTION);
+                let decided = decided.filter(|reads| !reads.is_before_promotion());
                 let sheds = state.sheds_reads(group, *address, wall);
                 let serves = committed.is_some_and(|committed| committed.contains(address));
                 let place = match (decided.map(|reads| reads.serves), read_eligibility(group, *address, rules, &seen)) {

@@ -11,7 +11,7 @@ use cfgserver_failover::planner::{
 use cfgserver_model::{
     Address, ClockReading, Group, InstanceInfo, InstanceSetup, Instant, Member, MinimumProblem, Role, Sighting, Verdict,
 };
-use cfgserver_state::{BEFORE_PROMOTION, State};
+use cfgserver_state::State;
 
 use crate::planned_work::FleetObservations;
 use crate::planned_work::placement::GroupSightings;
@@ -100,7 +100,7 @@ impl<'a> GroupView<'a> {
         // Rank the already chosen replica first: offsets keep changing, and the choice must hold while it sheds reads.
         let is_chosen = |address: &Address| {
             let reads = self.group.members.get(address).and_then(|member| member.reads.as_ref());
-            reads.is_some_and(|reads| reads.is_active(self.times.wall) && *reads.reason == *BEFORE_PROMOTION)
+            reads.is_some_and(|reads| reads.is_active(self.times.wall) && reads.is_before_promotion())
         };
         successors.eligible.sort_by_key(|address| !is_chosen(address));
         successors

@@ -4,18 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, ReadOverride, Timestamp};
+use cfgserver_model::{Address, ClockReading, DurationMs, Group, GroupId, Instant, ReadOverride};
 use cfgserver_redis_cluster::HostShards;
-use cfgserver_state::{BEFORE_PROMOTION, Command, State};
+use cfgserver_state::{Command, State};
 
 use super::{FleetObservations, LAGS, PlannedStep, own_on, silence_text};
 use crate::planned_work::DrainRow;
 use crate::planned_work::instances::{GroupView, is_dead, out_of_sync};
 use crate::planned_work::placement::GroupSightings;
 
-/// How long reads stay off a replica that is about to be promoted.
-const SHED_READS_MS: DurationMs = 15_000;
-/// Longest wait for the proxies to move those reads. After that the replica is promoted under them.
+/// Longest wait for the proxies to move reads off a replica that is about to be promoted. After that it is promoted under them.
 const SHED_READS_TIMEOUT_MS: DurationMs = 10_000;
 
 /// Inputs and accumulated steps of one planned-work poll.
@@ -132,22 +130,17 @@ impl<'a> ReconcilePass<'a> {
         }
         let decided = group.members.get(&replica).and_then(|member| member.reads.as_ref());
         match decided.filter(|reads| reads.is_active(wall)) {
-            Some(reads) if *reads.reason == *BEFORE_PROMOTION => {
+            Some(reads) if reads.is_before_promotion() => {
                 let left_ms = reads.until.map_or(0, |until| until.0.saturating_sub(wall.0));
-                left_ms <= SHED_READS_MS - SHED_READS_TIMEOUT_MS
+                left_ms <= ReadOverride::BEFORE_PROMOTION_MS - SHED_READS_TIMEOUT_MS
             }
             // Never replace an operator's override.
             Some(_) => true,
             None => {
-                let reads = ReadOverride {
-                    serves: false,
-                    until: Some(Timestamp(wall.0.saturating_add(SHED_READS_MS))),
-                    reason: BEFORE_PROMOTION.into(),
-                };
                 self.steps.push(PlannedStep::Commit(Command::OverrideReads {
                     name: group.name.clone(),
                     address: replica,
-                    reads: Some(reads),
+                    reads: Some(ReadOverride::before_promotion(wall)),
                 }));
                 false
             }
