@@ -1,5 +1,6 @@
 """Carries out a run in a child process that has network and process namespaces of its own."""
 
+import contextlib
 import json
 import os
 import pickle
@@ -36,12 +37,16 @@ def enclose(package: str, run: object, logs: Path, cancelled: threading.Event) -
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
     errors = logs / "harness.log"
-    with tempfile.TemporaryDirectory(prefix=f"cfgserver-{package}.", ignore_cleanup_errors=True) as folder, errors.open("wb") as stderr:
+    with (tempfile.TemporaryDirectory(prefix=f"cfgserver-{package}.", ignore_cleanup_errors=True) as folder, errors.open("wb") as stderr,
+          tempfile.TemporaryFile() as request):
+        # Not a pipe: `communicate` never sends input that it had not sent by its first timeout.
+        pickle.dump((run, Cfgserver.binary, Earlier.binary, Redis.program), request)
+        request.seek(0)
         environment = {**os.environ, "TMPDIR": folder, "PYTHONPATH": IMPORT_PATH}
-        with subprocess.Popen([*ENCLOSURE, sys.executable, "-m", package], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr,
+        with subprocess.Popen([*ENCLOSURE, sys.executable, "-m", package], stdin=request, stdout=subprocess.PIPE, stderr=stderr,
                               env=environment, start_new_session=True) as child:
             try:
-                output = exchange(child, pickle.dumps((run, Cfgserver.binary, Earlier.binary, Redis.program)), cancelled)
+                output = wait_for_output(child, cancelled)
             finally:
                 child.kill()
                 for workspace in Path(folder).iterdir():
@@ -52,13 +57,11 @@ def enclose(package: str, run: object, logs: Path, cancelled: threading.Event) -
     return json.loads(output)
 
 
-def exchange(child: subprocess.Popen[bytes], request: bytes | None, cancelled: threading.Event) -> bytes:
-    """Sends the request to the child, and returns its output when it has exited."""
+def wait_for_output(child: subprocess.Popen[bytes], cancelled: threading.Event) -> bytes:
+    """Returns the child's output when it has exited."""
     while not cancelled.is_set():
-        try:
-            return child.communicate(request, timeout=POLL_S)[0]
-        except subprocess.TimeoutExpired:
-            request = None
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return child.communicate(timeout=POLL_S)[0]
     raise Cancelled
 
 
