@@ -12,8 +12,10 @@ use crate::enclosure::{BINARY, FOLDER};
 use crate::network::Host;
 
 pub(crate) const PORT: u16 = 6_390;
-/// More than the groups of a run write; little enough to be filled.
+/// Little enough to be filled.
 const DISK_MIB: u64 = 256;
+/// A long run writes as much as the disk holds. The rest is for the writes that a failover leaves behind.
+const BACKLOGS_MIB: u64 = DISK_MIB / 2;
 
 pub(crate) struct Keeper {
     pub(crate) host: Host,
@@ -34,6 +36,7 @@ impl Keeper {
         let words = [
             ("--listen", format!("{ip}:{PORT}")),
             ("--dir", disk.data().display().to_string()),
+            ("--disk-bytes", (BACKLOGS_MIB << 20).to_string()),
             ("--node", nodes),
             ("--node-user", login[0].to_owned()),
             ("--node-password-file", password.display().to_string()),
