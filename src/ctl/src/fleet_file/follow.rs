@@ -181,7 +181,8 @@ mod tests {
     fn only_what_the_plan_says_of_a_moved_group_shows_that_its_move_was_aborted() {
         let begun = BTreeSet::from(["moved".to_owned()]);
         let added = |name| {
-            let (group, primary) = (GroupName::new(name).unwrap(), "10.0.0.1:6379".parse().unwrap());
+            let group = GroupName::new(name).unwrap();
+            let primary = "10.0.0.1:6379".parse().unwrap();
             let line = FleetPlanLine::AddGroup { group, primary, replicas: Vec::new(), mode: GroupMode::default() };
             FleetPlan { changes: vec![line], ..FleetPlan::default() }
         };

@@ -461,7 +461,8 @@ fn expected_failure_a_stuck_replica_is_not_reported_just_after_its_first_visible
     let mut is_reported = |idle_ms, failed_transfers| {
         let replica = fleet.seen("orders-server017", Role::Replica);
         Arc::make_mut(replica.last_info.as_mut().unwrap()).primary_link_up = false;
-        let (since, busy_at) = (now.minus(30_000), now.minus(idle_ms));
+        let since = now.minus(30_000);
+        let busy_at = now.minus(idle_ms);
         Arc::make_mut(&mut replica.trend).unlinked = Some(Unlinked { since, busy_at, failed_transfers });
         kinds(&fleet.status()).contains(&"replica-stuck")
     };
