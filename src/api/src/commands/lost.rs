@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, ConfirmedLoss, Group, LostWrites, NodeId, Revision, Timestamp, WriteLoss};
 use cfgserver_state::sentinel::errors;
-use cfgserver_state::{HistoryEvent, State};
+use cfgserver_state::{HistoryEvent, State, SwitchKind};
 use serde::Serialize;
 
 use crate::commands::sentinel_read::known_group;
@@ -71,6 +71,9 @@ struct LostReport<'a> {
     /// The report only says that a restarted replica may have had more than the primary.
     #[serde(skip)]
     is_doubt_of_replica: bool,
+    /// The switch that made `primary` the primary, if it is still on record.
+    #[serde(skip)]
+    since: Option<Revision>,
 }
 
 impl<'a> LostReport<'a> {
@@ -99,13 +102,15 @@ impl<'a> LostReport<'a> {
             keeper_file: lost.kept.as_ref().map(|kept| &*kept.file),
             confirmed: lost.confirmed,
             is_doubt_of_replica: lost.loss.is_of_replica() && bytes_max.is_none(),
+            since: lost.switch,
         }
     }
 
     /// Whether this report stands for the accident that a replica's doubt is about.
     fn covers(&self, doubt: &Self) -> bool {
         const ACCIDENT_MS: u64 = 600_000;
-        let is_same_accident = self.primary == doubt.primary && self.at.0.abs_diff(doubt.at.0) < ACCIDENT_MS;
+        // The primary's address would not do: two switches can lead back to it.
+        let is_same_accident = self.since == doubt.since && self.at.0.abs_diff(doubt.at.0) < ACCIDENT_MS;
         let says_as_much = self.unknown.is_some() && self.confirmed == doubt.confirmed;
         is_same_accident && says_as_much && (!self.is_doubt_of_replica || self.at < doubt.at)
     }
@@ -114,14 +119,23 @@ impl<'a> LostReport<'a> {
 /// Returns the lost-write reports of one group or all groups as JSON, oldest first.
 fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
     let mut found = BTreeMap::new();
-    for (_, record) in state.history().before(Revision::MAX) {
-        if let HistoryEvent::Switched(switched) = &record.what
-            && let Some(lost) = &switched.lost
+    let mut last_switches = BTreeMap::new();
+    let records: Vec<_> = state.history().before(Revision::MAX).collect();
+    for (revision, record) in records.into_iter().rev() {
+        let HistoryEvent::Switched(switched) = &record.what else {
+            continue;
+        };
+        let group = switched.group.as_str();
+        if switched.kind != SwitchKind::Stray && switched.fault.is_none() {
+            last_switches.insert(group, revision);
+        }
+        if let Some(lost) = &switched.lost
             && state.reports_loss(&switched.group, lost)
             && only.is_none_or(|group| group.name == switched.group)
         {
-            let group = switched.group.as_str();
-            found.insert((lost.at, group), LostReport::new(state, group, switched.to, lost));
+            let since = last_switches.get(group).copied();
+            let report = LostReport { since, ..LostReport::new(state, group, switched.to, lost) };
+            found.entry((lost.at, group)).or_insert(report);
         }
     }
     // Add each group's own record of lost writes: the history may have dropped that switch already.
@@ -146,3 +160,6 @@ fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
     let text = serde_json::to_vec(&reports).map_err(errors::refused)?;
     Ok(Reply::Bulk(text.into()))
 }
+
+#[cfg(test)]
+mod tests;
