@@ -31,6 +31,7 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
     remove_old_passwords(run, complaint);
     if run.books.is_restored {
         attach_to_primary(run, complaint);
+        name_primaries(run, complaint);
     }
     if let Some(since) = run.books.takeover_forgotten_since() {
         for (second, primary) in second_primaries(&run.fleet, complaint) {
@@ -76,6 +77,26 @@ fn attach_to_primary(run: &mut Run, complaint: &str) {
         if let Some((primary, server)) = primary.map(|member| member.address).zip(run.fleet.server(replica)) {
             server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
             run.say(format!("{replica} is made a replica of {primary} by hand"));
+        }
+    }
+}
+
+/// A power cut has brought all instances of a group that protects its writes back as replicas, and restored nodes have no proof of
+/// which has the confirmed ones. Runs the command that the status proposes; those writes are checked as usual.
+fn name_primaries(run: &mut Run, complaint: &str) {
+    for place in 0..run.fleet.groups.len() {
+        let Group { name, members, .. } = &run.fleet.groups[place];
+        let is_replica = |member: &Server| member.fact("replication", "role").as_deref() == Some("slave");
+        if !run.fleet.protects_writes(place) || !complaint.contains(name) || !members.iter().all(is_replica) {
+            continue;
+        }
+        let status = run.fleet.command(&["status", name]).said();
+        let advice = status.split_once("the nodes were restored").map(|(_, advice)| advice);
+        let proposed =
+            advice.and_then(|advice| advice.split_once("--allow-old-data --to ")?.1.split_whitespace().next());
+        if let Some(address) = proposed {
+            let done = run.fleet.command(&["failover", name, "--allow-old-data", "--to", address, "--yes"]);
+            run.say(format!("{address} is named the primary of {name} by hand: exit code {}", done.code));
         }
     }
 }
