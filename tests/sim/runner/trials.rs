@@ -30,6 +30,13 @@ const FAILING_JOINED_SEEDS: [(u64, &str); 2] = [
     (4_202_367_508_000_086_782, "the sides differ"),
 ];
 
+/// The same for the simulator of whole nodes.
+const FAILING_FULL_SEEDS: [(u64, &str); 1] = [
+    // Automatic failover is off for good, and a primary restarts during an operator's failover. Nothing is repaired while it is off, so
+    // that instance stays a master whose writes are blocked.
+    (40, "the writes of A2 are held back"),
+];
+
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
     _ = rustix::process::nice(19);
@@ -44,11 +51,14 @@ pub(crate) fn all() -> Vec<Trial> {
         let failing: &[(u64, &str)] = match simulator.name {
             "groups" => &FAILING_SEEDS,
             "joined" => &FAILING_JOINED_SEEDS,
+            "full" => &FAILING_FULL_SEEDS,
             _ => &[],
         };
         for &(seed, failure) in failing {
             let test = name(&format!("expected_failure_seed_{seed}"));
-            trials.push(test_in_thread(test, move || check_failing_seed(simulator, seed, failure)));
+            let trial = test_in_thread(test, move || check_failing_seed(simulator, seed, failure));
+            // Whole nodes need more than a minute to wait for a group that never recovers, so only `--all` runs those.
+            trials.push(trial.with_ignored_flag(simulator.name == "full"));
         }
         for history in simulator.histories {
             let kind = history.fails_with.map_or("history", |_| "expected_failure");
