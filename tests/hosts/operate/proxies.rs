@@ -35,6 +35,9 @@ const READ_POOL: &str = "orders";
 const READ_PORT: u16 = 22_120;
 /// Enough keys to reach each server of a pool.
 const READ_KEYS: u32 = 24;
+/// A script that returns the role and the port of the instance. twemproxy passes no INFO on.
+const WHO_REPLIES: &str =
+    "local info = redis.call('INFO') return info:match('role:%a+') .. ' ' .. info:match('tcp_port:%d+')";
 
 /// The address of proxy number `number`.
 pub(crate) fn ip(number: u8) -> Ipv4Addr {
@@ -161,16 +164,17 @@ impl Proxy {
         text
     }
 
-    /// What is wrong with the pool for reads: a replica must reply for each key, and refuse to write it.
+    /// What is wrong with the pool for reads: a replica must reply for each key. A write would show that too, but the status reports
+    /// replicas that keep receiving writes.
     pub(crate) fn read_complaint(&self) -> Option<String> {
         let name = format!("{} for reads of {READ_POOL}", self.host.name);
         let Ok(mut client) = Client::reach((self.host.ip, READ_PORT).into(), PATIENCE) else {
             return Some(format!("{name} cannot be reached"));
         };
         (0..READ_KEYS).find_map(|number| {
-            let reply = client.try_call(&["DEL", &format!("{}-never-written", number * 7_919)]);
-            let is_refused = reply.as_ref().is_ok_and(|reply| reply.text().starts_with("READONLY"));
-            (!is_refused).then(|| format!("{name} replies {reply:?} to a write"))
+            let reply = client.try_call(&["EVAL", WHO_REPLIES, "1", &format!("{}-never-written", number * 7_919)]);
+            let is_replica = reply.as_ref().is_ok_and(|reply| reply.text().starts_with("role:slave"));
+            (!is_replica).then(|| format!("{name} replies {reply:?}"))
         })
     }
 
