@@ -22,6 +22,13 @@ const FAILING_SEEDS: [(u64, &str); 5] = [
     (12_542, "the best replica is chosen"),
 ];
 
+/// The same for the simulator of workloads.
+const FAILING_WORKLOAD_SEEDS: [(u64, &str); 1] = [
+    // A Redis 6.2 primary is flushed. Within ten seconds all three instances restart, the replicas with snapshots from before that, and
+    // the last primary twice. Its files show no position, so with its few keys it looks like one that has lost them.
+    (1_745, "a primary that restarted with its data stays"),
+];
+
 /// The same for the simulator of joined pools.
 const FAILING_JOINED_SEEDS: [(u64, &str); 2] = [
     // A region goes back to an older snapshot twice before a relay has run, and gets an increment back that it still has.
@@ -50,6 +57,7 @@ pub(crate) fn all() -> Vec<Trial> {
         ]);
         let failing: &[(u64, &str)] = match simulator.name {
             "groups" => &FAILING_SEEDS,
+            "workloads" => &FAILING_WORKLOAD_SEEDS,
             "joined" => &FAILING_JOINED_SEEDS,
             "full" => &FAILING_FULL_SEEDS,
             _ => &[],
