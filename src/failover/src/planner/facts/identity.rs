@@ -199,8 +199,9 @@ fn owner_by_ids(
     if History::of(group, member, info).is_as_recorded() {
         return None;
     }
-    let mut ids = info.lineage.as_ref()?.ids().take(ids);
-    ids.find_map(|id| elsewhere.replid(group.id, id))
+    // Both halves of a split have the ids from before it, so those show no other owner.
+    let ids = info.lineage.as_ref()?.ids().take(ids);
+    ids.filter(|id| !group.histories.contains(id)).find_map(|id| elsewhere.replid(group.id, id))
 }
 
 /// Whether an address is a replication source of this group: a member, a former primary, or a

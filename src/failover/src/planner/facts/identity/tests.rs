@@ -50,6 +50,18 @@ fn address_run_id_and_data_of_another_group_are_evidence() {
     assert!(data.ends_with(": redis-cli -h 10.0.0.2 -p 6379 REPLICAOF 10.0.0.1 6379"), "{data}");
 }
 
+/// The other half's primary still shows the id from before the split. This half's primary has had two more since.
+#[test]
+fn a_snapshot_from_before_a_split_is_not_the_data_of_the_other_half() {
+    let half = Group { histories: vec!["their-data".into()], ..group() };
+    let mut restarted = healthy_info("restarted", Role::Replica);
+    (restarted.primary, restarted.primary_link_up) = (None, false);
+    restarted.lineage = lineage("their-data");
+    let evidence = |group: &Group| foreign_evidence(group, &OtherGroup, ADDRESSES[1], &member("b"), &restarted);
+    assert_eq!(evidence(&half), None);
+    assert!(evidence(&group()).is_some(), "a group that never had this id");
+}
+
 /// An instance of another group was restarted at the address of a member.
 #[test]
 fn a_restarted_master_of_another_group_is_detected_by_its_second_replication_id() {
