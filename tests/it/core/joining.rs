@@ -1,4 +1,4 @@
-//! An instance that joins a group: clients log in there as at the others, and its own settings stay.
+//! Instances that join and leave a group. Clients log in at a new one as at the others, and its own settings stay.
 
 use std::fs;
 use std::time::Duration;
@@ -90,4 +90,38 @@ fn a_removed_primary_is_listed_as_a_replica_before_it_leaves() {
     wait_until("it is a replica", FAILOVER, is_listed);
     holds_for("it stays one for two polls", Duration::from_secs(2), is_listed);
     wait_until("it has left", FAILOVER, || !is_listed());
+}
+
+#[test]
+fn a_removed_replica_is_detached_when_the_command_returns() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 3);
+    let group = Group::start(&lab, "alpha", 4);
+    cluster.monitor(&group, 30_000);
+    let follower = (cluster.leader() + 1) % 3;
+    let node = cluster.nodes[follower].address().to_string();
+    let must = |words: &[&str]| {
+        let (code, said) = shown(&cfgserver().args(words).args(["--node", &node]).output().unwrap());
+        assert_eq!(code, 0, "{words:?}: {said}");
+    };
+    let assert_detached = |place: usize| {
+        let reply = group.members[place].call(&["GET", "key"]);
+        assert!(reply.is_error() && reply.text().starts_with("MASTERDOWN"), "replica {place}: {reply}");
+    };
+    let addresses = Vec::from_iter(group.members.iter().map(|redis| format!("127.0.0.1:{}", redis.port)));
+    must(&["maintenance", "resume"]);
+
+    must(&["replica", "remove", "alpha", &addresses[4]]);
+    assert_detached(4);
+
+    must(&["replica", "remove", "alpha", &addresses[3], "--no-wait"]);
+    must(&["maintenance", "--watch", "alpha"]);
+    assert_detached(3);
+
+    let file = lab.folder().join("fleet.toml");
+    for instances in [&addresses[..3], &addresses[..2]] {
+        fs::write(&file, format!("[groups.alpha]\ninstances = {instances:?}\n")).unwrap();
+        must(&["apply", file.to_str().unwrap(), "--yes"]);
+    }
+    assert_detached(2);
 }

@@ -183,9 +183,9 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
         }
         show(&status, wall)
     };
-    // Only the leader knows whether all nodes of a Redis Cluster have forgotten a replaced node.
+    // Only the leader knows whether a former member is detached, and whether all nodes of a Redis Cluster have forgotten a replaced node.
     let has_retired = view.state.redis_clusters().any(|cluster| !cluster.work.retired.is_empty());
-    if view.node.leader.is_none() || recorded.is_done() && !has_retired {
+    if view.node.leader.is_none() || recorded.is_done() && recorded.unused.is_empty() && !has_retired {
         return Effect::Reply(only(recorded));
     }
     Effect::Write {

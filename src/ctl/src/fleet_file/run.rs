@@ -309,7 +309,7 @@ pub(crate) trait FleetRequests {
     /// shows this, because members may be attached manually.
     async fn not_left(&mut self, before: &[PendingInstanceChange], plan: &FleetPlan) -> Vec<GroupName>;
 
-    /// Waits until all joining instances are in sync and all leaving ones have left, or progress
+    /// Waits until all joining instances are in sync and all leaving ones are detached, or progress
     /// stalls. Returns the unfinished instances, and whether splits are still pending. Keeps
     /// waiting if the leader or the connected node goes away.
     async fn wait(
@@ -425,6 +425,11 @@ impl FleetRequests for NodeClient {
                         splits.any(|split| split.phase != SplitPhase::Cleaning)
                     };
                     let parts = planned.as_ref().is_some_and(parts);
+                    let is_detaching = |status: &PlannedStatus| {
+                        let mut rows = status.groups.iter().filter(|row| status.is_detaching(row));
+                        rows.any(|row| request.fleet.groups.contains_key(row.group.as_str()))
+                    };
+                    let is_detaching = planned.as_ref().is_some_and(is_detaching);
                     let planned = planned.filter(|_| parts || !plan.unfinished.is_empty());
                     if let Some(status) = planned.as_ref().filter(|_| !json) {
                         progress.show(status, &clock, nodes);
@@ -445,7 +450,7 @@ impl FleetRequests for NodeClient {
                     }
                     // Do not wait for groups in observe mode: the leader does not reconfigure their instances.
                     let is_observed = |left: &PendingInstanceChange| plan.observed.contains(&left.group);
-                    if plan.unfinished.iter().all(is_observed) && !parts || is_late {
+                    if plan.unfinished.iter().all(is_observed) && !parts && !is_detaching || is_late {
                         for finished in plan.unfinished.iter().take(FAULTS_SHOWN) {
                             let (group, instance) = (&finished.group, finished.instance);
                             let what = match finished.leaves {

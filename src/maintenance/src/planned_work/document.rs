@@ -237,7 +237,17 @@ impl PlannedStatus {
                 *row = known.clone();
             }
         }
+        // The state does not show whether an instance that has left is detached yet.
+        let is_recorded = |known: &MembersRow| status.groups.iter().any(|row| row.group == known.group);
+        let detaching = self.groups.into_iter().filter(|known| !is_recorded(known) && status.is_detaching(known));
+        status.groups.extend(Vec::from_iter(detaching));
         status
+    }
+
+    /// Whether all that remains of a membership change is to detach the instances that have left.
+    pub fn is_detaching(&self, row: &MembersRow) -> bool {
+        let has_left = |instance: &String| self.unused.iter().any(|unused| unused.instance == *instance);
+        row.phase == MembersPhase::Leaving && row.leaving.iter().all(has_left)
     }
 
     /// Adds the leader's observations of Redis Clusters.

@@ -131,6 +131,9 @@ impl PlannedWorkReconciler {
         let mut active = BTreeSet::new();
         let mut former = Vec::new();
         let mut more_come = false;
+        let last_rows = std::mem::take(&mut self.outsiders.rows).into_iter();
+        let mut last_rows = BTreeMap::from_iter(last_rows.map(|row| (row.group.clone(), row)));
+        let mut detaching = Vec::new();
         // `rows` has one entry per active membership, in the same order as this loop.
         let mut unseen = rows.iter_mut();
         for (id, membership) in state.memberships() {
@@ -139,6 +142,10 @@ impl PlannedWorkReconciler {
             };
             self.fence_former(fleet, &group, membership, &mut former);
             if !membership.is_active() {
+                // A finished change stays listed until the instances that have left are detached.
+                let row = last_rows.remove(group.name.as_str());
+                let row = row.filter(|_| self.outsiders.awaits_detachment(state, &group, membership));
+                detaching.extend(row.map(|row| MembersRow { waits: Vec::new(), ..row }));
                 continue;
             }
             let Some(row) = unseen.next() else {
@@ -186,6 +193,7 @@ impl PlannedWorkReconciler {
             }
         }
         self.outsiders.copies_left_ms = self.outsiders.pace.update(&rows, now);
+        rows.extend(detaching);
         self.outsiders.rows = rows;
         active.is_empty()
     }
@@ -553,6 +561,16 @@ impl NonMemberTracker {
     fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, QueryError>> {
         let (seen, at) = self.seen.get(&address)?;
         (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
+    }
+
+    /// Whether a former member has yet to be visited, or to be detached. After a failed visit nobody waits for it: it is detached
+    /// when it is back.
+    fn awaits_detachment(&self, state: &State, group: &Group, membership: &Membership) -> bool {
+        membership.left.keys().any(|address| match self.seen.get(address) {
+            Some((Ok(info), _)) => must_detach(state, (group, membership), *address, info),
+            Some((Err(_), _)) => false,
+            None => true,
+        })
     }
 
     /// Whether a full resync that has not started yet still can: its source is in sync, and it has

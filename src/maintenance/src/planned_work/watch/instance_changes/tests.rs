@@ -291,6 +291,36 @@ fn an_instance_that_left_stays_outside_also_while_planned_work_is_paused() {
 }
 
 #[test]
+fn a_change_is_listed_until_the_instance_that_left_is_detached_or_a_visit_fails() {
+    let detached = follows("b", Address { ip: InstanceInfo::DETACHED_SERVED.into(), port: 0 });
+    let detached =
+        InstanceInfo { primary_host: InstanceInfo::DETACHED_SERVED.to_string(), primary_port: 0, ..detached };
+    let is_done = |moving: &Moving| {
+        let status = moving.watch.status(&moving.state);
+        status.updated(&moving.state, Timestamp(moving.now)).is_done()
+    };
+    for result in [Ok(detached), Err(QueryError::other("connection refused"))] {
+        let mut moving = Moving::new(&[REPLICA]);
+        moving.joins();
+        moving.sees(NEW, follows("c", OLD));
+        let steps = moving.look();
+        moving.commits(steps);
+        assert!(!is_done(&moving), "before the next poll");
+        moving.look();
+        assert!(!is_done(&moving), "before the first visit");
+        moving.visited(REPLICA, follows("b", OLD));
+        assert!(!is_done(&moving), "while the order is on its way");
+        moving.watch.on_visit_result(REPLICA, result, Instant(moving.now));
+        moving.look();
+        assert!(is_done(&moving));
+
+        moving.watch = PlannedWorkReconciler::new(Instant(moving.now));
+        moving.look();
+        assert!(is_done(&moving), "the next leader has not visited it yet");
+    }
+}
+
+#[test]
 fn no_instance_leaves_while_the_copy_that_stays_is_on_a_drained_host() {
     let mut moving = Moving::new(&[REPLICA]);
     moving.joins();
