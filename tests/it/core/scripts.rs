@@ -76,6 +76,13 @@ fn alone(world: &Lab, notify: &Script) -> Node {
     node
 }
 
+/// Like [`alone`], once the script has ended for the event of its own setting.
+fn idle(world: &Lab, notify: &Script) -> Node {
+    let node = alone(world, notify);
+    wait_until("the first script has ended", SOON, || !notify.lines().is_empty() && pending(&node).is_empty());
+    node
+}
+
 #[track_caller]
 fn debug(node: &Node, period: &str, ms: u64) {
     assert!(node.call(&["SENTINEL", "DEBUG", period, &ms.to_string()]).is_ok());
@@ -178,7 +185,7 @@ fn a_script_that_fails_for_a_moment_is_tried_again_and_shown() {
     let world = Lab::bare();
     // The setting of itself, then twice no and a yes.
     let notify = Script::new(&world, "notify", "case $1$2 in *quorum*) [ $(grep -c quorum \"$told\") -ge 3 ];; esac");
-    let node = alone(&world, &notify);
+    let node = idle(&world, &notify);
     debug(&node, "script-retry-delay", 400);
     set(&node, "quorum", "2");
     let shown = wait_for("it is shown while it waits", SOON, || {
@@ -259,7 +266,7 @@ fn lives(process: u32) -> bool {
 fn a_restarted_node_tells_no_old_events() {
     let world = Lab::bare();
     let notify = Script::new(&world, "notify", "");
-    let mut node = alone(&world, &notify);
+    let mut node = idle(&world, &notify);
     set(&node, "quorum", "2");
     wait_until("the setting is told", SOON, || notify.lines().iter().any(|line| line.contains("quorum 2")));
     let told = notify.lines().len();
