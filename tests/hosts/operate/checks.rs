@@ -304,7 +304,9 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
         None => {
             // A primary that has just come back looks well until it is known with which data.
             last(STILL_MS);
-            complaint_of(&mut run.fleet, &run.clients, since).is_none().then_some(())
+            let Some(text) = complaint_of(&mut run.fleet, &run.clients, since) else { return Some(()) };
+            complaint = text;
+            None
         }
     });
     well.ok_or(complaint)
