@@ -7,7 +7,7 @@ use cfgserver_test_support::{
 };
 
 use super::recovery::{FIVE, TAKEOVER};
-use super::servers::host;
+use super::servers::{DEFAULT_TIMEOUT, host};
 use super::{
     NAME, Server, Shards, Writers, expect, manage, run, spares, wait_finding, wait_well, watcher, with_each_release,
 };
@@ -42,7 +42,7 @@ fn moves() {
 #[ignore = "a measurement"]
 fn drain_of_twenty() {
     with_each_release(|lab, program| {
-        let start = |_| Shards::start(lab, program, &[&[1, 2], &[3, 4], &[4, 3]], &["cluster-node-timeout 15000"]);
+        let start = |_| Shards::start(lab, program, &[&[1, 2], &[3, 4], &[4, 3]], &[DEFAULT_TIMEOUT]);
         let (all, node): (Vec<Shards>, _) = ((0..20).map(start).collect(), Node::alone(lab));
         let section = |(number, shards): (usize, &Shards)| shards.section(&format!("c{number}"), "");
         manage(&node, &all.iter().enumerate().map(section).collect::<String>());

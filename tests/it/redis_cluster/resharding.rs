@@ -5,6 +5,7 @@ use std::process::Command;
 
 use cfgserver_test_support::{FAILOVER, Lab, Node, wait_until};
 
+use super::servers::DEFAULT_TIMEOUT;
 use super::{
     NAME, Shards, Writers, atomic_programs, expect, run, status, wait_finding, wait_status, watcher, with_each_release,
 };
@@ -42,7 +43,7 @@ fn begin(node: &Node) {
 #[test]
 fn shards_become_even_and_clients_notice_nothing() {
     with_each_release(|lab, program| {
-        let (shards, keys) = uneven(lab, program, &[]);
+        let (shards, keys) = uneven(lab, program, &[DEFAULT_TIMEOUT]);
         let library = "#!lua name=mine\nredis.register_function('one', function() return 1 end)";
         shards.servers[0].call(&["FUNCTION", "LOAD", library]);
         let (node, writers) = (watcher(lab, &shards, ""), Writers::everywhere(&shards));

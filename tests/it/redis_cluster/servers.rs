@@ -13,6 +13,9 @@ use cfgserver_test_support::{Client, FAILOVER, Lab, Process, SOON, Value, now, w
 
 /// `cluster-node-timeout`, unless a test sets another.
 pub(super) const TIMEOUT_MS: u64 = 1_000;
+/// Redis's default. A test that allows no client error needs it: a server that the machine holds up for [`TIMEOUT_MS`] counts as
+/// failed, and the others answer `CLUSTERDOWN`.
+pub(super) const DEFAULT_TIMEOUT: &str = "cluster-node-timeout 15000";
 const SLOTS: usize = 16_384;
 
 pub(super) fn host(number: u8) -> Ipv4Addr {

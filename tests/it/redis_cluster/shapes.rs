@@ -3,6 +3,7 @@
 use cfgserver_test_support::{FAILOVER, Lab, Node, wait_until};
 
 use super::resharding::{LISTS, assert_even};
+use super::servers::DEFAULT_TIMEOUT;
 use super::{
     NAME, Server, Shards, Writers, expect, plan, run, spares, status, wait_finding, wait_well, watcher,
     with_each_release,
@@ -30,11 +31,12 @@ fn reshape(lab: &Lab, node: &Node, text: &str, nodes: usize) {
 #[test]
 fn shards_come_from_spares_and_become_spares() {
     with_each_release(|lab, program| {
-        // With this, Redis's default, a primary that gives its last slot away becomes a replica.
-        let options = ["cluster-allow-replica-migration yes", "requirepass secret", "masterauth secret"];
+        // With replica migration, Redis's default, a primary that gives its last slot away becomes a replica.
+        let options =
+            [DEFAULT_TIMEOUT, "cluster-allow-replica-migration yes", "requirepass secret", "masterauth secret"];
         let mut shards = Shards::start(lab, program, Shards::THREE, &options);
         shards.fill("key:", 12_000, 500);
-        let new = [4, 4, 5].map(|on| Server::start(lab, program, on, &options[..2]));
+        let new = [4, 4, 5].map(|on| Server::start(lab, program, on, &options[..3]));
         let file = lab.folder().join("password");
         std::fs::write(&file, "secret").unwrap();
         std::fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();

@@ -5,6 +5,7 @@ use std::process::Command;
 use cfgserver_test_support::{now, number_from_environment};
 
 use super::resharding::RESHARD;
+use super::servers::DEFAULT_TIMEOUT;
 use super::{Shards, Writers, expect, watcher, with_each_release};
 
 /// cfgserver moves slots from the first of two shards to the second one, and `redis-cli` moves the same ones back.
@@ -13,7 +14,7 @@ use super::{Shards, Writers, expect, watcher, with_each_release};
 fn beside_redis_cli() {
     let mib = number_from_environment("CFGSERVER_MOVED_MIB", 100);
     with_each_release(|lab, program| {
-        let shards = Shards::start(lab, program, &[&[1, 2], &[3, 4]], &["cluster-node-timeout 15000"]);
+        let shards = Shards::start(lab, program, &[&[1, 2], &[3, 4]], &[DEFAULT_TIMEOUT]);
         let [first, second] = [0, 2].map(|at| &shards.servers[at]);
         first.fill("key:", mib * 4_096, 1_000);
         let (node, writers) = (watcher(lab, &shards, ""), Writers::everywhere(&shards));
