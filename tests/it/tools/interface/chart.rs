@@ -31,6 +31,10 @@ const FEATURES: &[&str] = &[
     "metrics.prometheusRule.enabled=true",
     "networkPolicy.enabled=true",
 ];
+const OUTSIDE: &[&str] = &[
+    "outside.nodes={outside.example:30001,outside.example:30002,outside.example:30003}",
+    "outside.groups.main={outside.example:30011,outside.example:30012,outside.example:30013}",
+];
 /// Installations by name, with their values. The names are in the snapshots, so released ones must keep their text and values.
 const INSTALLATIONS: &[(&str, &[&str])] = &[
     ("defaults", &[]),
@@ -38,6 +42,7 @@ const INSTALLATIONS: &[(&str, &[&str])] = &[
     ("nameOverride", &["nameOverride=short"]),
     ("fullnameOverride", &["fullnameOverride=full"]),
     ("existing nodes", &["nodes.existing[0]=node", "auth.existingSecret=own"]),
+    ("outside", OUTSIDE),
 ];
 /// Prints the documents of `input.yaml` as JSON.
 const CONVERTER: &str = r#"

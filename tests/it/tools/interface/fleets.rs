@@ -523,6 +523,36 @@ fn the_checks_of_instances_and_the_protection_from_local_accounts_stay_compatibl
     session.finish();
 }
 
+#[test]
+fn outside_addresses_and_the_options_of_0_8_0_stay_compatible() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(mut session) = Session::start(&lab, "outside", "0.8.0") else {
+        return;
+    };
+    let _instances = session.pair("a", [EAST, WEST]);
+    session.run(
+        "new",
+        &[
+            "group add shop-a {a1} --quorum 1 --check-rewrite --json",
+            "user add keeper --role keeper --json",
+            "backup --output backup",
+            "restore backup --data-dir restored",
+        ],
+    );
+    wait_for_replica(&session);
+    session.call("SENTINEL CONFIG SET outside-address outside.example:26001");
+    session.run(
+        "healthy",
+        &["group set shop-a outside-addresses={a1}=outside.example:7001,{a2}=outside.example:7002 --json"],
+    );
+    session.run("refused", &["group set shop-a outside-addresses={a2}=outside.example:7001"]);
+    session.watch(
+        "outside",
+        &["group show shop-a --json", "node list --json", "status shop-a --json", "GET /v1/status/shop-a"],
+    );
+    session.finish();
+}
+
 /// Starts a Redis Cluster of one shard, `{primary}` and `{replica}`, and an empty `{spare}`.
 fn start_redis_cluster(session: &mut Session) -> [Redis; 3] {
     let [(primary, bus), (replica, _), (spare, _)] =
