@@ -183,6 +183,12 @@ fn nodes_are_upgraded_from_0_7_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.7.0", &["SENTINEL", "SET", "group-0", "busy-down-after-milliseconds", "30000"]);
 }
 
+#[test]
+#[ignore = "scripts/test --all"]
+fn nodes_are_upgraded_from_0_8_0_one_at_a_time_and_back_while_primaries_die() {
+    upgrade_and_back("0.8.0", &[]);
+}
+
 /// `unknown`: a command after which no node of the earlier version can come back; none if there is no such command.
 fn upgrade_and_back(version: &str, unknown: &[&str]) {
     let (Some(world), Some(earlier)) = (Lab::open(), released(version)) else {

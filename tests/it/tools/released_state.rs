@@ -1,8 +1,9 @@
-//! This version continues from the state that released agents, keepers and relays have stored.
+//! This version continues from the state that released agents, keepers and relays have stored, and from released backups.
 //!
 //! `tests/golden/record` writes the archives, once per release. The data directories of nodes are tested in `raft/disk.rs`.
 
 mod agent;
+mod backup;
 mod keeper;
 
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use cfgserver_test_support::{Cluster, Group, Lab, program, released};
 use super::writer::{Writer, lost};
 use super::{DOWN_AFTER_MS, switch};
 
-const PREVIOUS: &str = "0.7.0";
+const PREVIOUS: &str = "0.8.0";
 const WRITES_PER_STEP: usize = 100;
 
 #[test]

@@ -58,6 +58,11 @@ fn an_agent_rebuilds_the_files_of_0_7_0_from_its_state_without_a_node() {
     rebuilds_files("agent-0.7.0");
 }
 
+#[test]
+fn an_agent_rebuilds_the_files_of_0_8_0_from_its_state_without_a_node() {
+    rebuilds_files("agent-0.8.0");
+}
+
 fn rebuilds_files(archive: &str) {
     let lab = Lab::bare();
     let recorded = Recorded(unpack(&lab, archive));
@@ -88,6 +93,11 @@ fn an_agent_takes_over_from_0_6_0_without_restarting_the_proxy() {
 #[test]
 fn an_agent_takes_over_from_0_7_0_without_restarting_the_proxy() {
     takes_over("agent-0.7.0");
+}
+
+#[test]
+fn an_agent_takes_over_from_0_8_0_without_restarting_the_proxy() {
+    takes_over("agent-0.8.0");
 }
 
 fn takes_over(archive: &str) {

@@ -99,6 +99,11 @@ fn a_keeper_continues_from_the_directory_of_0_7_0() {
     keeper_continues("keeper-0.7.0");
 }
 
+#[test]
+fn a_keeper_continues_from_the_directory_of_0_8_0() {
+    keeper_continues("keeper-0.8.0");
+}
+
 fn keeper_continues(archive: &str) {
     let Some(lab) = Lab::open() else { return };
     let folder = unpack(&lab, archive);
@@ -124,7 +129,7 @@ fn keeper_continues(archive: &str) {
 
 #[test]
 fn a_new_keeper_deletes_what_a_released_one_has_kept_for_too_long() {
-    for archive in ["keeper-0.4.0", "keeper-0.5.0", "keeper-0.6.0", "keeper-0.7.0"] {
+    for archive in ["keeper-0.4.0", "keeper-0.5.0", "keeper-0.6.0", "keeper-0.7.0", "keeper-0.8.0"] {
         let Some(lab) = Lab::open() else { return };
         let folder = unpack(&lab, archive);
         let segment = folder.join("bj/orders/00000000000000000001");
@@ -168,6 +173,11 @@ fn joined_pools_continue_from_a_partition_under_0_6_0() {
 #[test]
 fn joined_pools_continue_from_a_partition_under_0_7_0() {
     joined_pools_continue("joined-0.7.0");
+}
+
+#[test]
+fn joined_pools_continue_from_a_partition_under_0_8_0() {
+    joined_pools_continue("joined-0.8.0");
 }
 
 fn joined_pools_continue(archive: &str) {

@@ -65,7 +65,7 @@ async fn damage_that_comes_after_the_start_ends_the_node() {
 
 /// A directory of each format and release, packed when it was new. They are never made anew: what they hold must stay
 /// readable. Those of 0.2.0 and later have a record of every kind of their release.
-const PACKED: [&str; 8] = [
+const PACKED: [&str; 9] = [
     "directory-format-1",
     "directory-format-2",
     "directory-0.2.0",
@@ -74,6 +74,7 @@ const PACKED: [&str; 8] = [
     "directory-0.5.0",
     "directory-0.6.0",
     "directory-0.7.0",
+    "directory-0.8.0",
 ];
 
 /// Packs a directory with tables, a log, a purge and a snapshot.
@@ -171,6 +172,18 @@ fn the_directory_of_0_7_0_has_every_kind_of_record_and_no_field_is_dropped() {
     assert_eq!(confirmed.config.refused_after_ms, 30_000);
     assert_eq!(confirmed.durability.as_ref().unwrap().fences.len(), 2);
     assert!(state.group_named("exited").unwrap().switches[0].to_replid.is_some());
+}
+
+#[test]
+fn the_directory_of_0_8_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    let state = keeps_every_record("directory-0.8.0", "acdghmpruy");
+    assert_eq!(state.header().initial_defaults.config().busy_down_after_ms, 60_000);
+    assert_eq!(state.header().shared.outside[&1], "outside.example:26001");
+    let config = &state.group_named("group-1").unwrap().config;
+    assert!(!config.rewrites_config);
+    assert_eq!(config.outside.0["127.0.0.1:7001"], "outside.example:7001");
+    assert_eq!(state.group_named("unsaved").unwrap().failed_rewrites.len(), 1);
+    assert!(state.group_named("exited").unwrap().is_supervised);
 }
 
 fn keeps_every_record(name: &str, expected_kinds: &str) -> State {
