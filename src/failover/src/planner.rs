@@ -93,6 +93,7 @@ pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Fa
             FailoverStage::Reconfigure { steps } => steps::reconfigure::plan(&mut builder, failover, steps),
         },
     }
+    steps::disconnect::plan(&mut builder);
     steps::block_writes::plan(&mut builder);
     steps::stranded_clients::plan(&mut builder);
     builder.finish()

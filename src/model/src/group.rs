@@ -1,5 +1,6 @@
 //! A group: a primary, its replicas, their settings, and the failover in progress.
 
+pub(crate) mod absence;
 pub(crate) mod auto_failover;
 pub(crate) mod chain;
 pub(crate) mod config;
@@ -20,10 +21,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, AnnounceMode, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch, GroupConfig,
-    GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo, InstanceSetups, Lineage,
-    LostWrites, NamedReplica, Quarantine, ReadOverride, ReplicaLine, RequestedBy, Revision, Role, RunId, Switch,
-    Timestamp, VoteKey, is_default,
+    Address, AnnounceMode, Cutoff, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch,
+    GroupConfig, GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo,
+    InstanceSetups, Lineage, LostWrites, NamedReplica, Quarantine, QuarantineKind, ReadOverride, ReplicaLine,
+    ReplicationPosition, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey, is_default,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -180,6 +181,12 @@ pub struct Member {
     /// The paths of the last process that was known to be the group's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<Arc<InstanceFiles>>,
+    /// A write that the primary took while this member was out of sync, and that another member has on its disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<Arc<ReplicationPosition>>,
+    /// What the group kept when it went on without this member; cleared once the member is in sync again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cutoff: Option<Cutoff>,
 }
 
 /// Why a replica's data is older than its group's.
@@ -210,6 +217,11 @@ impl Member {
             old,
             ..self.clone()
         }
+    }
+
+    /// Whether the instance is quarantined because it has returned with more than its group has.
+    pub fn is_held(&self) -> bool {
+        self.quarantine.as_ref().is_some_and(|why| why.kind == QuarantineKind::MoreData)
     }
 
     /// Whether the instance is recorded as in sync with the group and not stale.
@@ -257,6 +269,9 @@ pub struct Failover {
     /// For how long the old primary is known to have taken writes that the candidate lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<DurationMs>,
+    /// The cutoffs that members get with the switch.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cutoffs: BTreeMap<Address, Cutoff>,
 }
 
 /// The second replica promoted by a failover that splits a group.

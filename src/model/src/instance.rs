@@ -16,3 +16,4 @@ pub(crate) mod start;
 pub(crate) mod storage;
 pub(crate) mod users;
 pub(crate) mod write_refusal;
+pub(crate) mod write_trail;

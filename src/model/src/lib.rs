@@ -56,6 +56,7 @@ mod value_change;
 pub use author::{Author, RequestedBy};
 pub use drain::{Drain, DrainStage, DrainedPrimary};
 pub use event::{Event, EventKind, InstanceRef};
+pub use group::absence::Cutoff;
 pub use group::auto_failover::AutoFailover;
 pub use group::config::{GroupConfig, Setting, UnmanagedReason};
 pub use group::desired_primary::DesiredPrimary;
@@ -80,7 +81,7 @@ pub use history::lost_writes::{
 };
 pub use history::stream::StreamHistory;
 pub use history::switch::Switch;
-pub use history::timeline::{Relation, ReplicationPosition, Timelines};
+pub use history::timeline::{PING_BYTES, Relation, ReplicationPosition, Timelines, has_writes_between};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};
 pub use instance::continuity::Continuity;
@@ -98,9 +99,10 @@ pub use instance::sighting::{
 };
 pub use instance::sightings::{ReplyJob, Sightings, sightings_of};
 pub use instance::start::{StartReport, StartRole};
-pub use instance::storage::{AofState, DataDir, InstanceFiles, LoadedKeys};
+pub use instance::storage::{AofState, DataDir, InstanceFiles, LoadedKeys, Snapshots};
 pub use instance::users::InstanceUsers;
 pub use instance::write_refusal::WriteRefusal;
+pub use instance::write_trail::{SeenWrite, WriteTrail};
 pub use net::address::{Address, AddressError, means_own_host};
 pub use net::certificate_expiry::CertificateExpiry;
 pub use net::endpoint::{AnnounceMode, Endpoint};

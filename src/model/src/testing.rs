@@ -36,6 +36,8 @@ pub fn member(run_id: &str) -> Member {
         promoted: false,
         ephemeral: false,
         files: None,
+        missed: None,
+        cutoff: None,
     }
 }
 
@@ -136,6 +138,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         config_file: None,
         primary_silent_ms: 0,
         unsaved_changes: 0,
+        snapshots: crate::Snapshots::default(),
         requests: RequestCounts::default(),
     }
 }

@@ -88,11 +88,12 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             failover::outage(change.idle_group(*group, *on)?, change, outage, replicas);
         }
         Command::OutageOver { group, on } => failover::outage_over(change.idle_group(*group, *on)?, change),
-        Command::OpenFailover { group, on, kind, votes, silent_ms, candidate, run_id, check, gap_ms } => {
+        Command::OpenFailover { group, on, kind, votes, silent_ms, candidate, run_id, check, gap_ms, cutoffs } => {
             let opening = failover::FailoverOpening {
                 kind: *kind,
                 check: *check,
                 gap_ms: *gap_ms,
+                cutoffs: cutoffs.clone(),
                 outage: failover::NewOutage { votes: *votes, silent_ms: *silent_ms },
                 candidate: *candidate,
                 run_id,
@@ -105,6 +106,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
                 kind: FailoverKind::Coordinated,
                 check: DurabilityCheck::default(),
                 gap_ms: None,
+                cutoffs: Default::default(),
                 outage: failover::NewOutage::default(),
                 candidate: *candidate,
                 run_id,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cfgserver_model::access::{AclRule, UserName};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, ClockReading, ClusterId, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
+    Address, ClockReading, ClusterId, Cutoff, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
     FailoverKind, Fork, GroupId, GroupName, HostName, InitialDefaults, InstanceInfo, Lineage, LostWrites, Member, Node,
     NodeId, OrderAuthority, ReadOverride, ReconfStep, RedisClusterName, RequestedBy, Revision, RunId, Setting,
     SplitCandidate, Timestamp, is_default, settings,
@@ -89,7 +89,10 @@ impl Entry {
 /// | 9 | `confirming-replicas`, [`Command::Durability`] |
 /// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`], [`Switch::to_replid`](cfgserver_model::Switch::to_replid) |
 /// | 11 | `busy-down-after-milliseconds`, `config-rewrite`, [`Command::Rewritten`], [`Command::Supervised`] |
-pub const LEVEL: u32 = 11;
+/// | 12 | [`Member::missed`], [`Member::cutoff`] |
+pub const LEVEL: u32 = 12;
+/// Feature level from which nodes record what a member that is out of sync has missed, and what it may return with.
+pub const CUTOFFS_LEVEL: u32 = 12;
 /// Feature level from which nodes record which instances could not save their role, and whether that matters.
 pub const REWRITES_LEVEL: u32 = 11;
 /// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
@@ -200,6 +203,9 @@ pub enum Command {
         /// For how long the primary is known to have taken writes that the candidate lacks.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         gap_ms: Option<DurationMs>,
+        /// The cutoffs that members get with the switch.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        cutoffs: BTreeMap<Address, Cutoff>,
     },
     /// Second commit of a failover: the candidate was observed as master, with the committed run
     /// id.

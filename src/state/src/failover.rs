@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::Split;
 use cfgserver_model::{
-    AbortedFailover, Address, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason, FailoverKind,
-    FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch, UnmanagedReason,
+    AbortedFailover, Address, Cutoff, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason,
+    FailoverKind, FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch,
+    UnmanagedReason,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -76,6 +77,7 @@ pub(super) struct FailoverOpening<'a> {
     pub(super) twin: Option<&'a SplitCandidate>,
     pub(super) check: DurabilityCheck,
     pub(super) gap_ms: Option<DurationMs>,
+    pub(super) cutoffs: BTreeMap<Address, Cutoff>,
 }
 
 pub(super) fn open(
@@ -121,6 +123,7 @@ pub(super) fn open(
         twin: opening.twin.cloned(),
         check: opening.check,
         gap_ms: opening.gap_ms,
+        cutoffs: opening.cutoffs.clone(),
         stage: FailoverStage::Promote,
     });
     change.emit(group.id, EventKind::NewEpoch(group.epoch));
@@ -176,6 +179,11 @@ pub(super) fn complete(
     let candidate = group.members.get(&failover.candidate);
     let old = candidate.and_then(|member| member.old);
     let old = old.filter(|_| failover.kind == FailoverKind::Emptied);
+    for (address, cutoff) in std::mem::take(&mut failover.cutoffs) {
+        if let Some(member) = group.members.get_mut(&address) {
+            member.cutoff = Some(cutoff.after(member.cutoff));
+        }
+    }
     record(&mut group, failover.candidate, proof, old);
     let from_host = group.hosts.get(&group.primary).cloned();
     switch(change, &mut group, (failover.candidate, from_host), automatic);
@@ -212,6 +220,8 @@ pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, o
         member.lineage.clone_from(&proof.lineage);
         member.synced = true;
         member.old = old;
+        member.missed = None;
+        member.cutoff = None;
     }
 }
 

@@ -378,12 +378,14 @@ pub(super) fn learn(mut group: Group, change: &mut ApplyContext<'_>, members: &B
     }
 }
 
-/// Returns the members without their observed configuration, whose changes do not raise the group's
+/// Returns the members without their observed configuration and the records of their absence, whose changes do not raise the group's
 /// version.
 fn without_settings(members: &GroupMembers) -> GroupMembers {
     let mut members = members.clone();
     for member in members.values_mut() {
         (member.priority, member.ephemeral, member.files) = (None, false, None);
+        member.missed = None;
+        member.cutoff = None;
     }
     members
 }

@@ -139,6 +139,7 @@ pub(super) fn take_back(
         check: if group.manages_minimum() { DurabilityCheck::Waived } else { DurabilityCheck::default() },
         kind: FailoverKind::Operator,
         gap_ms: None,
+        cutoffs: BTreeMap::new(),
         outage: failover::NewOutage::default(),
         candidate: address,
         run_id,

@@ -55,6 +55,7 @@ cases! {
     UnknownGap = "waiting the full time, because the gap is unknown",
     PrimaryMayRestart = "waiting for the primary to restart with its files",
     LossNeverAccepted = "waiting for an operator, because no loss is accepted",
+    WritesOnDisk = "waiting for an instance that has the missing writes on its disk",
     WaitIsOver = "the wait for the missing writes is over",
 
     // rules/restarted_primary.rs: a replica replaces the primary.
@@ -62,6 +63,7 @@ cases! {
     MoreThanWrittenSince = "a replica has more beyond the primary's snapshot than clients have written since",
     WrittenToByHand = "clients have written to a replica that restarted as a master",
     PredecessorHasFiles = "the primary persists nothing, and its predecessor has newer files",
+    ConnectedUntilRestart = "the primary's snapshot shows no position, and a replica was connected to the end",
     // The comparison has to wait.
     ReplicaMayReturn = "waiting for a replica that may have more than the restarted primary",
     // The primary stays. The replicas' reasons follow the first of these.
@@ -77,6 +79,7 @@ cases! {
     SnapshotHasAll = "the primary's snapshot has all that the replica has",
     ClientsWroteMore = "clients have written more since the restart than the replica would save",
     NoPosition = "the primary's files show no position to compare",
+    ReplicaShowsNoPosition = "the replica's data shows no position to compare",
 
     // rules/start.rs
     NewerThanFiles = "the primary is about to start with older files than a replica has",

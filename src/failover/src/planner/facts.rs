@@ -9,6 +9,7 @@
 //! | Does it hold a whole copy, and how old is that? | [`holding`], [`missing_keys`], [`age`], [`marks`] |
 //! | Has the primary's process ended? What did the next one start with? | [`ended_process`], [`restart`] |
 //! | Has another master succeeded the primary? | [`succession`], [`remote_promotion`] |
+//! | Does it lack a write that is on a disk? Has it returned with more than its group has? | [`missed_writes`], [`surplus`] |
 //! | Who can show that it has the confirmed writes? | [`witnesses`] |
 //! | Which writes are lost? | [`diverged_writes`], [`losses`] |
 //! | What should a member replicate from, and is that safe? | [`topology`], [`sync_source`], [`release`] |
@@ -24,6 +25,7 @@ pub(super) mod identity;
 pub(super) mod losses;
 pub(super) mod marks;
 pub(super) mod member;
+pub(super) mod missed_writes;
 pub(super) mod missing_keys;
 pub(super) mod names;
 pub(super) mod promotion_risk;
@@ -31,6 +33,7 @@ pub(super) mod release;
 pub(super) mod remote_promotion;
 pub(super) mod restart;
 pub(super) mod succession;
+pub(super) mod surplus;
 pub(super) mod sync_source;
 pub(super) mod topology;
 pub(super) mod witnesses;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use cfgserver_model::settings::SettingSpec;
 use cfgserver_model::{Address, AnnounceMode, Group, GroupId, GroupName, Membership, Revision, RunId, Timestamp};
-use cfgserver_state::{ChangedValue, HistoryEvent, ObjectKind, Regions, State, Zones};
+use cfgserver_state::{ChangedValue, HistoryEvent, ObjectKind, Regions, SettingSource, State, Zones};
 
 /// The planner's read-only access to other groups and fleet-wide settings.
 pub trait FleetLookup {
@@ -69,6 +70,10 @@ pub trait FleetLookup {
     /// Whether every node understands the records of this [`LEVEL`](cfgserver_state::LEVEL).
     fn has_level(&self, _level: u32) -> bool {
         true
+    }
+    /// Whether a user has given a setting of the group a value, even if that is the default.
+    fn is_set(&self, _group: &Group, _setting: &SettingSpec) -> bool {
+        false
     }
     /// Whether this is, or was, the address of a keeper.
     fn is_keeper(&self, _address: Address) -> bool {
@@ -178,6 +183,11 @@ impl FleetLookup for State {
 
     fn has_level(&self, level: u32) -> bool {
         self.header().level >= level
+    }
+
+    fn is_set(&self, group: &Group, setting: &SettingSpec) -> bool {
+        // A group from before inheritance counts every setting as its own.
+        group.own.names.is_some() && self.source(group, setting) != SettingSource::BuiltIn
     }
 
     fn is_keeper(&self, address: Address) -> bool {

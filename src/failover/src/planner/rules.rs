@@ -4,10 +4,10 @@
 //! | rule in `docs/internals/failover-policy.md` | module |
 //! |---|---|
 //! | 1. More data wins | [`selection`] filters, with [`grade`], [`freshness`], [`leading`] and [`home`]; [`rank`] orders |
-//! | 2. A failover waits as many seconds as its best replica lacks | [`waiting`] |
+//! | 2. A failover waits as many seconds as its best replica lacks, and for writes on a disk | [`waiting`] |
 //! | 3. An operator decides about stale or empty data | [`grade`]; [`adoption`] accepts a switch by hand |
 //! | 4. A restarted primary stays, unless it has less | [`restarted_primary`]; while it loads, [`ended_primary`]; under `cfgserver run`, [`start`] |
-//! | 5. The process at an address is the member | [`identity`](super::facts::identity); [`order_guard`] checks every order |
+//! | 5. The process at an address is the member | [`identity`](super::facts::identity); [`cutoffs`] for one that returns with more; [`order_guard`] checks every order |
 //! | 6. What may be lost is reported | [`losses`](super::facts::losses) |
 //! | 7. Backoff counts only false alarms | [`brake`] |
 //!
@@ -19,6 +19,7 @@ pub(super) mod best_data;
 pub(super) mod blockers;
 pub(super) mod brake;
 pub(super) mod confirmed_writes;
+pub(super) mod cutoffs;
 pub(super) mod eligibility;
 pub(super) mod ended_primary;
 pub(super) mod freshness;

@@ -11,19 +11,22 @@
 //!                      replace_restarted has the primary restarted with less data?
 //!                      fail_over         is the primary down, or a replica?
 //!                      replace_ended     has its process ended?
-//!                      otherwise         record_members, bridges, keepers, start_fence, repair, upkeep
+//!                      otherwise         record_members (with absences), bridges, keepers, start_fence, repair, upkeep
 //! stage Promote      promote           fence, offsets, order, proof -> commit the switch; or abort
 //! stage Undo         undo              a coordinated failover failed: restore the old primary -> abort
 //! stage Reconfigure  reconfigure       the old primary first, then the other replicas, a few at a time -> end
-//! always, last       block_writes      block the writes of a former primary that loads, until it is demoted
+//! always, last       disconnect        keep replicas from a primary's next process; hold a member that has more than its group
+//!                    block_writes      block the writes of a former primary that loads, until it is demoted
 //!                    stranded_clients  disconnect the clients of former primaries once all nodes know the switch
 //! ```
 //!
 //! [`fencing`], [`start_fence`], [`upkeep`] and [`recover`] keep *confirmed writes* safe, as `docs/internals/confirmed-writes.md` explains.
 
+pub(super) mod absences;
 pub(super) mod after_restore;
 pub(super) mod block_writes;
 pub(super) mod bridges;
+pub(super) mod disconnect;
 pub(super) mod fail_over;
 pub(super) mod fencing;
 pub(super) mod first_primary;

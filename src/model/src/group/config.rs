@@ -64,6 +64,7 @@ pub struct GroupConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub replicas_listed: ReplicasListed,
     /// How long a failover waits for an instance that may have more data than any candidate; `None`: until an operator decides.
+    /// The default does not limit the wait for writes that are known to be on a disk.
     #[serde(skip_serializing_if = "is_default_wait")]
     pub accept_loss_after_ms: Option<u64>,
     /// A write that `WAIT` has confirmed on this many replicas survives every automatic failover; 0 turns it off.

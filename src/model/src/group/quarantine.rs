@@ -1,4 +1,4 @@
-//! Quarantine reasons. A quarantined member is reported but never sent orders.
+//! Quarantine reasons. A quarantined member is reported, and never made to replicate.
 
 use std::fmt;
 use std::ops::Deref;
@@ -26,6 +26,8 @@ pub enum QuarantineKind {
     ForeignKeys,
     /// The instance had keys, and the files of no member. This reason persists while the instance is empty, as a queue is now and then.
     ForeignFiles,
+    /// The instance is a member that has restarted with more than its group has.
+    MoreData,
     /// A reason that is derived again from each INFO.
     Other,
 }
@@ -37,6 +39,8 @@ impl Quarantine {
     pub const DATA_OF_GROUP: &str = "its data belongs to group";
     /// The start of a message of [`QuarantineKind::ForeignFiles`]. Part of the storage format.
     pub const FOREIGN_FILES: &str = "has keys, and neither the configuration file nor the folder of any member";
+    /// The start of a message of [`QuarantineKind::MoreData`]. Part of the storage format.
+    pub const MORE_DATA: &str = "has restarted with more than its group has";
 }
 
 /// Decodes a message, stored or new.
@@ -46,6 +50,8 @@ impl From<Arc<str>> for Quarantine {
             QuarantineKind::ForeignKeys
         } else if message.starts_with(Self::FOREIGN_FILES) {
             QuarantineKind::ForeignFiles
+        } else if message.starts_with(Self::MORE_DATA) {
+            QuarantineKind::MoreData
         } else if message.ends_with(RedisCluster::NO_GROUP) {
             QuarantineKind::ClusterNode
         } else {

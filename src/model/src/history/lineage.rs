@@ -41,10 +41,15 @@ impl Group {
     /// Whether an instance's data descends from one of the primary's current or former replication
     /// ids.
     pub fn shares_history_with(&self, info: &InstanceInfo) -> bool {
+        info.lineage.iter().flat_map(Lineage::ids).any(|id| self.has_history(id))
+    }
+
+    /// Whether this is one of the primary's current or former replication ids.
+    pub fn has_history(&self, replid: &str) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
         let left = self.switches.iter().filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
         let mut known = present.chain(&self.histories).chain(left);
-        known.any(|id| info.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
+        known.any(|id| **id == *replid)
     }
 
     /// Carries over the former replication ids of `before`, and adds the ids that its primary had

@@ -12,10 +12,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Fork, Group, InstanceInfo, Lineage, Role};
 
+/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
+/// this size.
+pub const PING_BYTES: u64 = 14;
+
+/// Whether a stream has more than its periodic `PING`s between two offsets.
+pub fn has_writes_between(from: u64, to: u64) -> bool {
+    !to.saturating_sub(from).is_multiple_of(PING_BYTES)
+}
+
 /// The position of a dataset: a replication id and the offset of the last byte applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationPosition {
     pub replid: Arc<str>,
     pub offset: u64,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{DurationMs, InstanceInfo, Instant, Role};
+use crate::{DurationMs, InstanceInfo, Instant, Role, WriteTrail};
 
 /// Until when an instance had the latest writes, and since when it is available.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +15,10 @@ pub struct Continuity {
     pub served_at: Option<Instant>,
     /// The latest moment at which a process here can have served as a master.
     pub served_until: Option<Instant>,
+    /// `served_at` as it was when the current process was first seen.
+    pub former_served_at: Option<Instant>,
+    /// The writes that clients have made here since the instance was last a replica.
+    pub writes: Arc<WriteTrail>,
     /// When the instance last became available: its process started, finished loading, or recovered from Down.
     pub ready_at: Instant,
     /// When the current process was seen to turn from a replica into a master.
@@ -56,10 +60,18 @@ impl Continuity {
 
     /// Records an INFO reply. `before` is the previous one, with its time.
     pub fn on_info(&mut self, before: Option<(&InstanceInfo, Instant)>, info: &InstanceInfo, now: Instant) {
+        if let Some((before, _)) = before {
+            let mut writes = WriteTrail::clone(&self.writes);
+            writes.on_info(before, info, now);
+            if writes != *self.writes {
+                self.writes = Arc::new(writes);
+            }
+        }
         match before {
             None => self.ready_at = now.minus(info.uptime_s.saturating_mul(1_000)),
             Some((before, _)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
+                self.former_served_at = self.served_at;
                 self.former_aof_bytes = before.aof_bytes;
                 self.former_aof_omits_base = before.aof_base_bytes == 0;
                 self.had_stream_reader = before.acking_replicas.anonymous > 0;

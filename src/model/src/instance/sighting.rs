@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::replies::ConnectionRefusal;
 use crate::{
     AckingReplicas, Address, AofState, CachedInfo, Continuity, DataDir, DurationMs, Epoch, GroupId, HostName, Instant,
-    Lineage, LoadedKeys, Member, ReplicationCounts, ReplicationTrend, RunId, Saving, ServerRelease, StreamHistory,
-    Timestamp, WriteMinimum, WriteRefusal,
+    Lineage, LoadedKeys, Member, ReplicationCounts, ReplicationTrend, RunId, Saving, ServerRelease, Snapshots,
+    StreamHistory, Timestamp, WriteMinimum, WriteRefusal,
 };
 
 /// A PING that is unanswered for this long is more than a slow reply.
@@ -125,6 +125,7 @@ pub struct InstanceInfo {
     pub loaded: LoadedKeys,
     /// `rdb_changes_since_last_save`; 0 if absent.
     pub unsaved_changes: u64,
+    pub snapshots: Snapshots,
     /// `aof_enabled` and `aof_base_size`.
     pub aof: AofState,
     /// `aof_current_size`, or 0.
@@ -318,6 +319,8 @@ pub struct Sighting {
     pub shows_sentinels: bool,
     /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.
     pub denies_config: bool,
+    /// The last access check found that a full resync from this instance starts only after a delay of seconds.
+    pub delays_full_sync: bool,
     /// The reply of the current process to `CONFIG GET dir`.
     pub dir: DataDir,
     /// Until when the instance had the latest writes, and since when it is available.

@@ -80,7 +80,22 @@ pub enum AofState {
     InUse,
 }
 
+/// The state of a process's snapshots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Snapshots {
+    /// `rdb_last_save_time`.
+    pub saved_at_s: u64,
+    /// `rdb_bgsave_in_progress:1`.
+    pub is_saving: bool,
+}
+
 impl InstanceInfo {
+    /// Whether the instance may evict any of its keys, so that no client relies on them.
+    pub fn is_cache(&self) -> bool {
+        let has_safe_keys = self.capacity.evicts_only_volatile && self.has_lasting_keys();
+        self.memory.evicts && self.memory.limit > 0 && !has_safe_keys
+    }
+
     /// Whether the process is known to have loaded no keys.
     pub fn loaded_nothing(&self) -> bool {
         self.loaded == LoadedKeys::Snapshot(0) || self.aof == AofState::Created

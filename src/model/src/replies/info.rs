@@ -16,7 +16,8 @@ use crate::resp::info_fields;
 use crate::text::truncate;
 use crate::{
     AckingReplicas, Address, AofState, Capacity, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
-    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, WriteMinimum,
+    MemorySizes, NamedReplica, ReplicaLine, ReplicationCounts, RequestCounts, Role, RunId, ServerRelease, Snapshots,
+    WriteMinimum,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -80,6 +81,7 @@ struct RawInfoFields {
     aof_bytes: u64,
     evicted_keys: u64,
     unsaved_changes: Option<u64>,
+    snapshots: Snapshots,
     keys_loaded: Option<u64>,
     keys_expired: u64,
     clients: u64,
@@ -152,6 +154,8 @@ impl RawInfoFields {
             "module" => self.take_module(value),
             "maxclients" => self.capacity.clients_max = number(value),
             "rdb_changes_since_last_save" => self.unsaved_changes = value.parse().ok(),
+            "rdb_last_save_time" => self.snapshots.saved_at_s = number(value),
+            "rdb_bgsave_in_progress" => self.snapshots.is_saving = value == "1",
             "rdb_last_load_keys_loaded" => self.keys_loaded = value.parse().ok(),
             "rdb_last_load_keys_expired" => self.keys_expired = number(value),
             "connected_clients" => self.clients = number(value),
@@ -275,6 +279,7 @@ impl RawInfoFields {
             volatile_keys: self.volatile_keys,
             loaded,
             unsaved_changes: self.unsaved_changes.unwrap_or_default(),
+            snapshots: self.snapshots,
             aof,
             aof_bytes: self.aof_bytes,
             aof_base_bytes: self.aof_base_size.unwrap_or(0),

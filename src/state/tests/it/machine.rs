@@ -118,6 +118,7 @@ impl TestedState {
             run_id,
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         }
     }
 

@@ -97,6 +97,7 @@ impl Draft {
                     run_id: run_id(self.port),
                     check: Default::default(),
                     gap_ms: None,
+                    cutoffs: BTreeMap::new(),
                 }
             }
             10 | 11 => Command::CompletePromotion { group, on, epoch, proof },

@@ -53,6 +53,8 @@ fn member(choices: &mut Choices<'_>) -> Member {
         promoted: false,
         ephemeral: false,
         files: None,
+        missed: None,
+        cutoff: None,
     }
 }
 
@@ -209,6 +211,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 run_id,
                 check: Default::default(),
                 gap_ms: None,
+                cutoffs: BTreeMap::new(),
             }
         }
         12 => {

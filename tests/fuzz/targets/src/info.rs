@@ -123,6 +123,10 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         config_file: Some(lines.text("config_file")).filter(|path| !path.is_empty()).map(Into::into),
         primary_silent_ms: lines.number("master_last_io_seconds_ago").saturating_mul(1_000),
         unsaved_changes: lines.number("rdb_changes_since_last_save"),
+        snapshots: cfgserver_model::Snapshots {
+            saved_at_s: lines.number("rdb_last_save_time"),
+            is_saving: lines.text("rdb_bgsave_in_progress") == "1",
+        },
         release: match lines.text("valkey_version") {
             none if none.is_empty() => ServerRelease::redis(lines.text("redis_version")),
             version => ServerRelease::valkey(version),

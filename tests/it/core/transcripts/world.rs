@@ -495,6 +495,7 @@ impl TranscriptNode {
             run_id: run_id(address),
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         });
     }
 
@@ -730,6 +731,7 @@ impl TranscriptNode {
             config_file: None,
             primary_silent_ms: 0,
             unsaved_changes: 0,
+            snapshots: cfgserver_model::Snapshots::default(),
             requests: RequestCounts::default(),
         };
         let sighting = Sighting {

@@ -265,6 +265,7 @@ impl ConstructedFleet {
                 run_id: run_id(candidate),
                 check: Default::default(),
                 gap_ms: None,
+                cutoffs: BTreeMap::new(),
             },
         );
     }

@@ -10,6 +10,7 @@
 
 use cfgserver_model::{
     Address, AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
+    has_writes_between,
 };
 use cfgserver_state::FILES_LEVEL;
 
@@ -17,10 +18,10 @@ use crate::planner::durations::{ROUNDING_MS, SHORT_GAP_MS};
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::{FormerStream, History};
 use crate::planner::facts::member::{Link, MemberFacts};
-use crate::planner::facts::missing_keys::{has_writes_between, is_only_pings};
+use crate::planner::facts::missing_keys::is_only_pings;
 
 /// Instances that are stopped together end this far apart.
-const TOGETHER_MS: DurationMs = 250;
+pub(crate) const TOGETHER_MS: DurationMs = 250;
 
 /// The last writes that a member lacks, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,16 @@ pub(crate) fn away_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<Du
 pub(crate) fn was_absent_at_the_end(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
     let ended = facts.state.ended_primary.as_ref();
     replica.link.has_replicated() && ended.is_some_and(|ended| ended.absent.contains(&replica.address))
+}
+
+/// Whether a replica that kept running was connected to the end of the primary's former process. [`gap`] is about the present one.
+pub(crate) fn was_connected_until_restart(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> bool {
+    let served_at = facts.sighting(facts.group.primary).and_then(|seen| seen.continuity.former_served_at);
+    let (Some(served_at), Some(until)) = (served_at, current_until(facts, replica)) else {
+        return false;
+    };
+    let kept_running = replica.link.has_replicated() && !replica.has_restarted() && replica.record.old.is_none();
+    kept_running && served_at.since(until) <= TOGETHER_MS && lag_ms(facts, replica) <= SHORT_GAP_MS
 }
 
 /// Returns the latest moment at which the member can have had every write. A chained replica is no newer than the one it is linked to.
@@ -148,7 +159,10 @@ pub(crate) fn primary_end(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Optio
     // Ignore replicas in other regions: they may be linked to a keeper, which outlives the primary.
     let near = group.replicas().filter(|(other, _)| !facts.input.fleet.are_apart(group.primary, **other));
     let heard = near.filter_map(|(other, _)| {
-        let other = facts.member(*other).filter(|other| other.info.primary == Some(group.primary))?;
+        let other = facts.member(*other)?;
+        if other.info.primary != Some(group.primary) && !other.info.has_stepped_down() {
+            return None;
+        }
         let is_ahead = other.link == Link::Up && other.extent() > replica.extent();
         let until = other.info.received_until(other.read_at).filter(|_| is_ahead || served_at.is_none())?;
         Some(until.minus(ROUNDING_MS))

@@ -8,7 +8,7 @@ use crate::planner::facts::group::Facts;
 use crate::planner::state::watches::EndedPrimary;
 
 /// A replica notices within this time that the primary has closed its link.
-const NOTICE_MS: DurationMs = 500;
+pub(crate) const NOTICE_MS: DurationMs = 500;
 /// A replica that is merely busy answers within this time.
 const SLOW_REPLY_MS: DurationMs = 1_000;
 

@@ -2,7 +2,7 @@
 //!
 //! Redis draws a new id at each promotion and restart, and reports the previous one as its second id.
 
-use cfgserver_model::{Group, InstanceInfo, Lineage, Member, Role};
+use cfgserver_model::{Group, InstanceInfo, Lineage, Member, ReplicationPosition, Role};
 
 /// How the replication ids of two instances or records are related.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,6 +184,12 @@ fn is_copy_of_replica(group: &Group, info: &InstanceInfo) -> bool {
 /// Whether a replica is loading, as in a full resync. Its own data is already deleted then, though it still reports the old ids.
 pub(crate) fn is_loading_resync(info: &InstanceInfo) -> bool {
     info.role == Role::Replica && info.loading
+}
+
+/// Returns where an instance's data ends in the stream of a primary, if it shows that. A restarted master has left that stream at its fork.
+pub(crate) fn data_position(group: &Group, info: &InstanceInfo) -> Option<ReplicationPosition> {
+    let mut positions = info.position().into_iter().chain(info.fork_position());
+    positions.find(|at| group.has_history(&at.replid)).filter(|at| at.offset > InstanceInfo::NO_OFFSET)
 }
 
 /// How much of its history an instance has. Offsets continue across switches, so extents of related histories can be ordered.

@@ -5,12 +5,14 @@
 
 use std::net::IpAddr;
 
+use cfgserver_model::text::shell;
 use cfgserver_model::{
     Address, DataDir, Group, GroupName, IdentityPolicy, InstanceFiles, InstanceInfo, Member, Quarantine,
     QuarantineKind, RedisCluster, Role, RunId,
 };
 
 use crate::planner::facts::history::{History, Kinship};
+use crate::planner::facts::surplus::surplus;
 use crate::planner::fleet_lookup::FleetLookup;
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
@@ -21,6 +23,7 @@ pub(crate) enum Identity {
     Member,
     /// The process seems unrelated, but the record is from a backup and may be stale. It is neither recorded nor quarantined.
     Undecided,
+    /// The process is no member, or is a member with a [surplus](super::surplus) of data.
     Unrelated(Quarantine),
 }
 
@@ -28,10 +31,46 @@ impl Identity {
     pub(crate) fn is_unrelated(&self) -> bool {
         matches!(self, Self::Unrelated(_))
     }
+
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self, Self::Unrelated(why) if why.kind == QuarantineKind::MoreData)
+    }
 }
 
 /// Judges a process by the record and its own replies, so that a new leader judges like the old one.
 pub(crate) fn identify(
+    group: &Group,
+    elsewhere: &dyn FleetLookup,
+    (address, member): (Address, &Member),
+    info: &InstanceInfo,
+    dir: &DataDir,
+) -> Identity {
+    let identity = identify_owner(group, elsewhere, (address, member), info, dir);
+    if identity != Identity::Member || address == group.primary {
+        return identity;
+    }
+    // A held process is recorded once it is disconnected, so only an operator can have attached it since.
+    let is_attached = info.role == Role::Replica && !info.has_stepped_down();
+    let is_released = member.is_held() && !member.was_restarted(info) && is_attached;
+    match surplus(group, member, info).filter(|_| !is_released) {
+        Some(evidence) => Identity::Unrelated(held(group, address, &evidence)),
+        None => Identity::Member,
+    }
+}
+
+/// Builds the reason of a held member, with both ways out.
+fn held(group: &Group, address: Address, evidence: &str) -> Quarantine {
+    let promote = shell::operand_with(&group.name, &format!("--allow-old-data {}", shell::option("--to", address)));
+    format!(
+        "{} ({evidence}), and takes no writes. To make it the primary, and lose the writes since it left: cfgserver failover {promote}. \
+         To delete its keys instead: {}",
+        Quarantine::MORE_DATA,
+        attach_command(group, address)
+    )
+    .into()
+}
+
+fn identify_owner(
     group: &Group,
     elsewhere: &dyn FleetLookup,
     (address, member): (Address, &Member),
@@ -152,9 +191,12 @@ pub(crate) fn claimed_elsewhere(
 /// Builds a quarantine reason that ends with the `REPLICAOF` command with which an operator can add
 /// the instance to the group.
 fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
-    let (to, port) = (group.primary.ip, group.primary.port);
-    let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
+    let command = attach_command(group, address);
     format!("{why}; if it belongs to {}, this deletes its keys and adds it: {command}", group.name).into()
+}
+
+fn attach_command(group: &Group, address: Address) -> String {
+    format!("redis-cli -h {} -p {} REPLICAOF {} {}", address.ip, address.port, group.primary.ip, group.primary.port)
 }
 
 /// Whether the process is unknown in a group with `identity strict`. The first process at the address that MONITOR

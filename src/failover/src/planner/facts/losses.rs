@@ -1,11 +1,10 @@
 //! Detects writes that a restart has lost, by the offsets and key counts that this node sampled before it.
 
-use cfgserver_model::{Group, InstanceInfo, Sighting, Switch};
+use cfgserver_model::{Group, InstanceInfo, PING_BYTES, Sighting, Switch, has_writes_between};
 use cfgserver_state::{HistoryEvent, State};
 
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Process};
-use crate::planner::facts::missing_keys::{PING_BYTES, has_writes_between};
 use crate::planner::state::watches::{InitialData, SuspectPrimary};
 
 /// Size of the `REPLCONF GETACK` with which a primary awaits its replicas in an orderly stop.

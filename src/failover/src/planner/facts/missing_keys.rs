@@ -8,16 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, MissingKeys, Sighting, StreamHistory};
+use cfgserver_model::{
+    Address, DurationMs, Group, InstanceInfo, KeyCount, MissingKeys, PING_BYTES, Sighting, StreamHistory,
+};
 
 use crate::planner::durations::SIMULTANEOUS_MS;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::Kinship;
 use crate::planner::facts::member::MemberFacts;
 
-/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
-/// this size.
-pub(crate) const PING_BYTES: u64 = 14;
 /// Default interval at which a primary sends PING to its replicas.
 const PING_EVERY_MS: DurationMs = 10_000;
 
@@ -102,11 +101,6 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
     let is_evicting = own.first().is_some_and(|first| first.evicted_keys < now.evicted_keys);
     let fewest = wanted.iter().min_by_key(|place| place.keys);
     by_offset.flatten().or_else(|| as_of(fewest.filter(|_| is_evicting)?))
-}
-
-/// Whether a stream has more than its periodic `PING`s between two offsets.
-pub(crate) fn has_writes_between(from: u64, to: u64) -> bool {
-    !to.saturating_sub(from).is_multiple_of(PING_BYTES)
 }
 
 /// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.

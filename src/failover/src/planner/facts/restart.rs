@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cfgserver_model::{AofState, Group, LoadedKeys, ReplicationPosition};
 
 use crate::planner::durations::ROUNDING_MS;
+use crate::planner::facts::diverged_writes::effective_fork;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::{History, Kinship};
 use crate::planner::facts::member::{Link, MemberFacts, Process};
@@ -128,24 +129,33 @@ pub(crate) struct BeyondSnapshot {
 }
 
 impl BeyondSnapshot {
-    pub(crate) fn of(facts: &Facts<'_>, replica: &MemberFacts<'_>, suspect: &SuspectPrimary) -> Self {
+    /// Returns `None` if the replica's data shows no position in the group's history.
+    pub(crate) fn of(facts: &Facts<'_>, replica: &MemberFacts<'_>, suspect: &SuspectPrimary) -> Option<Self> {
         let (info, end) = (&*replica.info, suspect.began_with.end());
-        // Offsets continue across switches. A replica that restarted as a master has the stream up to its own fork.
-        let is_shared = |at: &ReplicationPosition| {
-            replica.history == History::Current || suspect.loaded_history.as_ref() == Some(&at.replid)
-        };
-        let own = info.position().filter(is_shared);
+        let in_history = |at: ReplicationPosition| offset_in_history(facts.group, suspect, &at);
+        let own = info.position().and_then(in_history);
         let has_forked = replica.link == Link::Master && own.is_none() && !replica.record.promoted;
-        let has = match own.or(info.fork_position().filter(is_shared)) {
-            Some(at) => at.offset,
-            None => kept_by_predecessor(facts, replica, suspect).unwrap_or_default(),
-        };
-        Self {
+        // A replica that restarted as a master has the stream up to its own fork.
+        let forked = || info.fork_position().and_then(in_history);
+        let has = own.or_else(forked).or_else(|| kept_by_predecessor(facts, replica, suspect))?;
+        Some(Self {
             bytes: has.saturating_sub(end),
             // A restarted replica has no backlog, so only its unsaved changes reveal client writes.
             has_own_writes: has >= end.max(1) && has_forked && replica.has_restarted() && info.unsaved_changes > 0,
-        }
+        })
     }
+}
+
+/// Returns how far a position reaches in the history of the primary's former process. Offsets continue across switches, so data from
+/// before and after one can be compared, up to where the group left each stream.
+fn offset_in_history(group: &Group, suspect: &SuspectPrimary, at: &ReplicationPosition) -> Option<u64> {
+    let is_recorded = group.primary_lineage().is_some_and(|ids| ids.replid == at.replid);
+    if is_recorded || suspect.loaded_history.as_ref() == Some(&at.replid) {
+        return Some(at.offset);
+    }
+    let mut forks = group.switches.iter().rev().filter_map(|switch| switch.fork.as_ref());
+    let left = forks.find(|fork| fork.replid == at.replid)?;
+    Some(at.offset.min(effective_fork(group, left, None)?.position().offset))
 }
 
 /// Returns the bytes of replication stream that clients have written since the primary loaded its snapshot.

@@ -32,9 +32,11 @@ impl DesiredSource {
     }
 }
 
-/// Whether a failover that waited or was aborted has left a replica disconnected. The primary needs it to confirm writes.
-pub(crate) fn was_disconnected(group: &Group, info: &InstanceInfo) -> bool {
-    group.manages_minimum() && info.has_stepped_down()
+/// Whether the leader or `cfgserver run` has left a replica disconnected that would otherwise have reconnected by itself. One that waits for
+/// its bridge does not count, unless the primary needs it to confirm writes.
+pub(crate) fn was_disconnected(input: &PlannerInput<'_>, address: Address, info: &InstanceInfo) -> bool {
+    let awaits_bridge = || matches!(DesiredSource::of(input, address), DesiredSource::Bridge(_));
+    info.has_stepped_down() && (input.group.manages_minimum() || !awaits_bridge())
 }
 
 /// Whether a run id is the primary's. A primary must not become its own replica.

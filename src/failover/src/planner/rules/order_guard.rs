@@ -12,7 +12,7 @@ use cfgserver_model::{
 use crate::planner::facts::history::{has_other_data, is_loading_resync};
 use crate::planner::facts::identity::identify;
 use crate::planner::facts::sync_source::has_lost_data;
-use crate::planner::facts::topology::{is_primary_itself, was_disconnected};
+use crate::planner::facts::topology::is_primary_itself;
 use crate::planner::fleet_lookup::FleetLookup;
 use crate::planner::order::{Order, ResumedRole};
 
@@ -131,10 +131,12 @@ pub(crate) fn broken_rule(
         return Some("orders are sent to members only");
     };
     let promoting = group.failover.as_ref().filter(|open| open.stage == FailoverStage::Promote);
+    // A held member is only kept from taking writes.
+    let is_foreign = member.quarantine.is_some() && !member.is_held();
     // A replica of a former keeper or of a former address of the primary, and one that the leader has disconnected, is repointed even while
     // automatic failover is off: the primary may refuse writes until that replica is back. The planner tells these sources from others.
     let follows_no_member =
-        || info.is_some_and(|info| group.external_upstream(info).is_some() || was_disconnected(group, info));
+        || info.is_some_and(|info| group.external_upstream(info).is_some() || info.has_stepped_down());
     match order {
         Order::Promote => {
             let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));
@@ -162,23 +164,22 @@ pub(crate) fn broken_rule(
             (address == group.primary || member.quarantine.is_some() || group.bridges.is_empty() || is_open)
                 .then_some("only a replica that is to follow a bridge waits for it")
         }
+        Order::Disconnect if address == group.primary => {
+            let has_restarted = group.active_durability().is_some_and(|record| record.process.as_ref() != Some(run_id));
+            (!has_restarted || group.failover.is_some()).then_some("only a restarted primary is disconnected")
+        }
+        Order::Disconnect if is_foreign => Some("a quarantined instance is never ordered"),
         Order::Disconnect => {
-            let is_allowed = group.active_durability().is_some_and(|record| {
-                if address == group.primary {
-                    record.process.as_ref() != Some(run_id) && group.failover.is_none()
-                } else {
-                    member.quarantine.is_none()
-                }
-            });
-            (!is_allowed).then_some("only replicas that can confirm writes, and a restarted primary, are disconnected")
+            let is_candidate = promoting.is_some_and(|open| open.candidates().any(|(one, _)| one == address));
+            (is_candidate && group.active_durability().is_none()).then_some("a candidate is not disconnected")
         }
         Order::SaveFence(role) => {
             let is_at_rest = group.failover.is_none() && member.quarantine.is_none();
             let is_allowed = is_at_rest && info.is_some_and(|info| has_role(group, address, info, role));
             (!is_allowed).then_some("saving a start fence changes no role")
         }
-        Order::CloseClients => (address == group.primary || member.quarantine.is_some())
-            .then_some("only the clients of a former primary are disconnected"),
+        Order::CloseClients => (address == group.primary || is_foreign)
+            .then_some("only the clients of a former primary or a held member are disconnected"),
         Order::BlockWrites { .. } => {
             let is_candidate = promoting.is_some_and(|open| open.candidates().any(|(one, _)| one == address));
             let is_primary = address == group.primary || is_primary_itself(group, run_id);
@@ -251,6 +252,7 @@ mod tests {
             stage: FailoverStage::Promote,
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         });
         group
     }

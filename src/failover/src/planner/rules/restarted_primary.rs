@@ -4,10 +4,11 @@
 //! replica that could replace it may still come.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Instant, UnmanagedReason};
+use cfgserver_model::{Address, Instant, LoadedKeys, UnmanagedReason};
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::durations::SHORT_GAP_MS;
+use crate::planner::facts::age;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Origin, Process};
 use crate::planner::facts::missing_keys::are_deleted_later;
@@ -108,13 +109,17 @@ pub(crate) fn compare(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Decision<
     if let Some(case) = pair.is_no_rival() {
         return case.so(Fate::Stays);
     }
-    match suspect.began_with {
+    let decision = match suspect.began_with {
         InitialData::AtMost(loaded) => pair.against_empty_primary(loaded),
         InitialData::LastingAtMost(loaded) => pair.against_few_keys(loaded),
         InitialData::Until(_) => pair.against_snapshot(),
         InitialData::Unknown if pair.is_predecessor_with_files() => pair.unless_too_late(Case::PredecessorHasFiles),
         InitialData::Unknown => Case::NoPosition.so(Fate::Stays),
+    };
+    if decision.outcome == Fate::Stays && pair.beats_any_snapshot() {
+        return Case::ConnectedUntilRestart.so(Fate::Replaced);
     }
+    decision
 }
 
 impl Pair<'_, '_, '_> {
@@ -131,6 +136,20 @@ impl Pair<'_, '_, '_> {
         } else {
             None
         }
+    }
+
+    /// Before Redis 7.0, a master does not show how old its snapshot is, but a replica that was connected to the end has at least as much.
+    /// The snapshot may be complete, so the primary stays once clients have written to it for longer than a moment.
+    fn beats_any_snapshot(&self) -> bool {
+        let (facts, info) = (self.facts, &self.primary.info);
+        let hides_position = self.suspect.is_restarted && matches!(info.loaded, LoadedKeys::AtLeast(_));
+        let ready_at = facts.sighting(self.primary.address).map_or(facts.now, |seen| seen.continuity.ready_at);
+        let is_in_time = info.unsaved_changes == 0 || facts.now.since(ready_at) <= SHORT_GAP_MS;
+        hides_position
+            && is_in_time
+            && self.replica.origin != Origin::Unknown
+            && age::was_connected_until_restart(facts, self.replica)
+            && !are_deleted_later(facts, self.replica, 0)
     }
 
     /// The primary has loaded at most this many keys.
@@ -162,7 +181,9 @@ impl Pair<'_, '_, '_> {
         if written_since > 0 && freshness::lags_too_far(self.facts, self.replica) {
             return Case::ReplicaIsStale.so(Fate::Stays);
         }
-        let beyond = BeyondSnapshot::of(self.facts, self.replica, self.suspect);
+        let Some(beyond) = BeyondSnapshot::of(self.facts, self.replica, self.suspect) else {
+            return Case::ReplicaShowsNoPosition.so(Fate::Stays);
+        };
         if beyond.bytes > written_since {
             Case::MoreThanWrittenSince.so(Fate::Replaced)
         } else if written_since == 0 && beyond.has_own_writes {

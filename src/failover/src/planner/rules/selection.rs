@@ -79,6 +79,9 @@ impl Selection {
                 let left_s = until.0.saturating_sub(now.0).div_ceil(1_000);
                 format!("in {left_s} s, unless {on} is back by then{gap} (accept-loss-after-milliseconds)")
             }
+            None if self.case_of_best == Some(Case::WritesOnDisk) => {
+                format!("when {on} is back with the writes on its disk{gap}{}", Ineligible::OLD_DATA_HINT)
+            }
             None => format!("when {on} is back{gap} (accept-loss-after-milliseconds is never)"),
         })
     }

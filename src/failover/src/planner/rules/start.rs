@@ -130,6 +130,11 @@ fn role_of_replica(facts: &Facts<'_>, report: &StartReport) -> StartRole {
     if own.is_some_and(|address| !group.may_attach(address)) {
         return StartRole::Detached;
     }
+    // Only Redis can tell what the files hold, so the instance is judged once it has loaded them.
+    let record = own.and_then(|address| group.members.get(&address));
+    if has_files && record.is_some_and(|record| record.cutoff.is_some()) {
+        return StartRole::Detached;
+    }
     // Check the run id: another server may have taken the address of a primary that is down.
     let Some(primary) = facts.primary().filter(|primary| primary.process == Process::Recorded) else {
         return StartRole::Detached;

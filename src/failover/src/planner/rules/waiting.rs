@@ -1,8 +1,11 @@
 //! The one rule for waiting: a failover waits as many seconds as its best candidate is known to lack, for a named instance that may still
 //! have them. `accept-loss-after-milliseconds` limits the wait, and is its length if the gap is unknown. A replica that was away when the primary
 //! failed may lack more than is known, so it can also give a primary with files the time to start.
+//!
+//! Unless a user has set that limit, no timer gives up a write that is known to be on a disk.
 
-use cfgserver_model::{Address, DurationMs, Instant, Member, Timestamp, Verdict};
+use cfgserver_model::settings::ACCEPT_LOSS_AFTER;
+use cfgserver_model::{Address, DurationMs, GroupConfig, Instant, Member, Timestamp, Verdict};
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::durations::SIMULTANEOUS_MS;
@@ -10,6 +13,7 @@ use crate::planner::facts::age;
 use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Process};
+use crate::planner::facts::missed_writes::lacks_write_of;
 use crate::planner::rules::eligibility::DataGrade;
 use crate::planner::rules::freshness;
 use crate::planner::rules::purpose::SelectionPurpose;
@@ -38,9 +42,12 @@ pub(crate) fn decide(
     if purpose.accepts_old_data() {
         return Case::Requested.so(None);
     }
+    let is_automatic = purpose == SelectionPurpose::Outage && !facts.input.is_taken_over();
+    if is_automatic && let Some(on) = holder_of_missing_write(facts, purpose, replica, grade) {
+        return Case::WritesOnDisk.so(Some(Wait { on, until: None }));
+    }
     let lack = lacking_writes(facts, purpose, replica, grade);
     let on = lack.outcome.map_or(facts.group.primary, |lack| lack.on);
-    let is_automatic = purpose == SelectionPurpose::Outage && !facts.input.is_taken_over();
     let may_restart = is_automatic && may_restart_with_more(facts);
     let Some(limit_ms) = facts.group.config.accept_loss_after_ms else {
         if lack.outcome.is_some() || may_restart && replica.is_from_files() {
@@ -65,6 +72,32 @@ pub(crate) fn decide(
         Some(_) if facts.now < since.plus(restart_ms) => Case::PrimaryMayRestart.so(Some(Wait { on, until })),
         Some(_) => lack.case.so(Some(Wait { on, until })),
     }
+}
+
+/// Whether only an operator may give up writes that are on a disk. `member` is any of the group, and shows whether that is a cache.
+///
+/// With `confirming-replicas`, the application has said which writes must survive.
+pub(crate) fn keeps_writes_on_disks(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    let group = facts.group;
+    let has_own_limit = match group.config.accept_loss_after_ms {
+        Some(GroupConfig::ACCEPT_LOSS_AFTER_MS) => facts.input.fleet.is_set(group, &ACCEPT_LOSS_AFTER),
+        limit => limit.is_some(),
+    };
+    !has_own_limit && !group.manages_minimum() && !facts.primary().unwrap_or(member).info.is_cache()
+}
+
+/// Returns a member that may return, and has a write on its disk that the replica is known to lack.
+fn holder_of_missing_write(
+    facts: &Facts<'_>,
+    purpose: SelectionPurpose,
+    replica: &MemberFacts<'_>,
+    grade: DataGrade,
+) -> Option<Address> {
+    if !keeps_writes_on_disks(facts, replica) {
+        return None;
+    }
+    let mut awaited = instances_with_more(facts, purpose, replica, grade).into_iter();
+    awaited.find(|holder| lacks_write_of(facts, replica, *holder))
 }
 
 /// Writes that a replica lacks, and an instance that may have them.

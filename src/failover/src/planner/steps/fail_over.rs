@@ -12,7 +12,7 @@ use crate::planner::rules::outage::Remedy;
 use crate::planner::rules::purpose::SelectionPurpose;
 use crate::planner::rules::reinstate::{REINSTATE_FRESH_MS, Reinstatement};
 use crate::planner::rules::selection::{Selection, choose};
-use crate::planner::rules::{adoption, confirmed_writes, leader_handover, outage, reinstate};
+use crate::planner::rules::{adoption, confirmed_writes, cutoffs, leader_handover, outage, reinstate};
 use crate::planner::steps::loss_reports;
 use crate::planner::steps::plan_builder::PlanBuilder;
 use crate::planner::steps::{after_restore, record_members, same_process};
@@ -142,6 +142,7 @@ pub(crate) fn open_with_check(
     builder.propose(Command::OpenFailover {
         check,
         gap_ms: age::accepted_gap_ms(builder, candidate),
+        cutoffs: cutoffs::of_failover(builder, kind, candidate),
         group,
         on,
         kind,

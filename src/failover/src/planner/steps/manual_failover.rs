@@ -17,7 +17,7 @@ use crate::planner::input::PlannerInput;
 use crate::planner::order::Action;
 use crate::planner::rules::purpose::SelectionPurpose;
 use crate::planner::rules::selection::{check_candidate, choose};
-use crate::planner::rules::{confirmed_writes, recovery};
+use crate::planner::rules::{confirmed_writes, cutoffs, recovery};
 use crate::planner::state::PlannerState;
 use crate::planner::steps::record_members;
 
@@ -95,24 +95,26 @@ pub fn plan_manual_failover(
         }));
         return Ok(actions);
     }
+    let kind = if options.coordinated {
+        FailoverKind::Coordinated
+    } else if options.after_exit.is_some() {
+        FailoverKind::Exited
+    } else if as_automatic {
+        FailoverKind::Automatic
+    } else {
+        FailoverKind::Operator
+    };
     actions.push(Action::Propose(Command::OpenFailover {
         group: input.group.id,
         on: input.group.version,
-        kind: if options.coordinated {
-            FailoverKind::Coordinated
-        } else if options.after_exit.is_some() {
-            FailoverKind::Exited
-        } else if as_automatic {
-            FailoverKind::Automatic
-        } else {
-            FailoverKind::Operator
-        },
+        kind,
         votes: input.tally.down,
         silent_ms: None,
         candidate,
         run_id,
         check: options.after_exit.unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
         gap_ms: age::accepted_gap_ms(&facts, candidate),
+        cutoffs: cutoffs::of_failover(&facts, kind, candidate),
     }));
     Ok(actions)
 }

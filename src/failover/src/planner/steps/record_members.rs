@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, AofState, DataDir, DurationMs, Group, InstanceFiles, InstanceInfo, Member, ReplicaLine, Role, StaleReason,
+    Address, AofState, DataDir, DurationMs, Group, InstanceFiles, InstanceInfo, Member, Quarantine, ReplicaLine, Role,
+    StaleReason,
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FILES_LEVEL};
 
@@ -26,7 +27,7 @@ use crate::planner::input::PlannerInput;
 use crate::planner::rules::restarted_primary;
 use crate::planner::rules::restarted_primary::Pending;
 use crate::planner::steps::plan_builder::PlanBuilder;
-use crate::planner::steps::{host_names, loss_reports, same_process};
+use crate::planner::steps::{absences, host_names, loss_reports, same_process};
 
 /// INFO polling interval while a new replica is not in sync yet.
 const JOINING_MS: DurationMs = 1_000;
@@ -38,6 +39,8 @@ const MEMBERS_MAX: usize = 128;
 /// Proposes updates to member records, and newly discovered members.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     let mut changes = changed_members(builder);
+    absences::record(builder, &mut changes);
+    absences::watch_primary(builder);
     discover(builder, &mut changes);
     watch_new_replicas(builder);
     if changes.is_empty() {
@@ -175,6 +178,7 @@ fn member_by_info(facts: &Facts<'_>, member: &MemberFacts<'_>) -> Option<Member>
     }
     match &member.identity {
         Identity::Member => {}
+        Identity::Unrelated(why) if member.identity.is_held() => return Some(as_held(member, why)),
         Identity::Unrelated(why) if record.quarantine.is_some() || !may_have_new_id_of_primary(facts, member) => {
             // Do not record the run id: the process may belong to another group.
             let mut quarantined = record.clone();
@@ -195,6 +199,8 @@ fn member_by_info(facts: &Facts<'_>, member: &MemberFacts<'_>) -> Option<Member>
         joining: record.joining && !synced,
         old: marks::stale_mark(facts, member).filter(|_| synced).or(marks::stale_mark_of_master(member)),
         promoted: is_promoted(facts.input, member.address, record, info),
+        missed: record.missed.clone(),
+        cutoff: record.cutoff,
         ..as_observed(facts, member)
     };
     // Record file paths only if the instance replicates from the group: an empty server may be unrelated.
@@ -202,6 +208,16 @@ fn member_by_info(facts: &Facts<'_>, member: &MemberFacts<'_>) -> Option<Member>
         updated.files = record.files.clone();
     }
     Some(updated)
+}
+
+/// Returns the record of a held member. Its process is recorded only once it is disconnected: from then on, a source is an operator's choice.
+fn as_held(member: &MemberFacts<'_>, why: &Quarantine) -> Member {
+    let record = if member.info.has_stepped_down() {
+        member.accepted_record(Some(StaleReason::Restarted))
+    } else {
+        member.record.clone()
+    };
+    Member { quarantine: Some(why.clone()), ..record }
 }
 
 /// Returns the record of a member that has the group's current data.

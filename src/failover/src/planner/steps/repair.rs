@@ -170,14 +170,16 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     let Some(deviation) = deviation(builder.input, address, &info) else {
         return;
     };
-    let would_reconnect = was_disconnected(builder.group, &info) || follows_former_address(builder.group, &info);
+    let is_disconnected = was_disconnected(builder.input, address, &info);
+    let would_reconnect = is_disconnected || follows_former_address(builder.group, &info);
     if builder.input.is_failover_off() && !would_reconnect {
         return;
     }
     if builder.member(address).is_some_and(|member| member.identity.is_unrelated()) {
         return;
     }
-    let due = due(builder, address, deviation, since, &info);
+    // A disconnected replica would not have waited for its turn, and may need a full resync if it does.
+    let due = if is_disconnected { since } else { due(builder, address, deviation, since, &info) };
     if builder.now < due {
         builder.wake_by(due);
         return;
@@ -188,7 +190,7 @@ fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_
     if !may_sync_from_primary(builder, (&info, facts_at), since) {
         return;
     }
-    if deviation == Deviation::WrongPrimary && *free_slots == 0 {
+    if deviation == Deviation::WrongPrimary && !is_disconnected && *free_slots == 0 {
         builder.wake_by(builder.now.plus(RETRY_MS));
         return;
     }
@@ -258,7 +260,6 @@ fn due(
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
         Deviation::StrayMaster => STRAY_MS,
-        Deviation::WrongPrimary if was_disconnected(builder.group, info) => 0,
         // A bridge accepts no replica until it has resynced itself, even if it was the primary.
         Deviation::WrongPrimary
             if info.primary.map(DesiredSource::Bridge) == Some(DesiredSource::of(builder.input, address)) =>

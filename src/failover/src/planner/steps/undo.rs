@@ -122,6 +122,7 @@ mod tests {
                 stage: FailoverStage::Undo { fault: FailoverAbortReason::Timeout },
                 check: Default::default(),
                 gap_ms: None,
+                cutoffs: Default::default(),
             });
             Self { group, tally: Tally::default(), memory: PlannerState::new(NOW) }
         }

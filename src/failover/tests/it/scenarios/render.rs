@@ -37,6 +37,9 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
                 if let Some(priority) = member.priority.filter(|priority| *priority != 100) {
                     text.push_str(&format!(" priority {priority}"));
                 }
+                if member.missed.is_some() {
+                    text.push_str(" missed a write");
+                }
                 if let Some(why) = &member.quarantine {
                     text.push_str(&format!(" quarantined ({})", renamed(names, why)));
                 }

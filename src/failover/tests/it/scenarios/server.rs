@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
     AckingReplicas, Address, AofState, DataDir, FullSyncProgress, HostName, InstanceInfo, Lineage, LoadedKeys,
-    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, Saving, ServerRelease, WriteMinimum,
+    MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, RunId, Saving, ServerRelease, Snapshots, WriteMinimum,
 };
 
 /// How long a full copy of the data takes.
@@ -63,6 +63,11 @@ pub(super) struct Server {
     pub(super) keys: u64,
     /// Writes since it was started.
     pub(super) changes: u64,
+    pub(super) saves: u64,
+    /// A full resync from it starts only after seconds.
+    pub(super) delays_full_sync: bool,
+    /// It is a cache with this `maxmemory`.
+    pub(super) evicts_at: Option<u64>,
     /// It evicts keys by itself when it has more.
     pub(super) keys_max: u64,
     /// What it had when it was started, as far as its version shows that.
@@ -115,6 +120,9 @@ impl Server {
             second_offset: 0,
             keys: 0,
             changes: 0,
+            saves: 0,
+            delays_full_sync: true,
+            evicts_at: None,
             keys_max: u64::MAX,
             loaded: LoadedKeys::Unknown,
             disk: Disk::Snapshots,
@@ -245,7 +253,10 @@ impl Server {
 
     /// SLAVEOF with an address.
     pub(super) fn become_replica(&mut self, of: Address, now: u64) {
-        if self.follows != Some(of) {
+        if of == NOWHERE && self.follows.is_some() && !self.link_up {
+            // A replica keeps the time at which it lost its link.
+            self.syncing_until = None;
+        } else if self.follows != Some(of) {
             self.link_up = false;
             self.link_lost_at = now;
             self.ever_linked = false;
@@ -331,6 +342,7 @@ impl Server {
             config_file: Some(format!("/etc/{}.conf", self.files).into()),
             primary_silent_ms: 0,
             unsaved_changes: self.changes,
+            snapshots: Snapshots { saved_at_s: self.saves, is_saving: false },
             release: ServerRelease::redis(self.version.clone()),
             role: if replica { Role::Replica } else { Role::Primary },
             is_active_replica: false,
@@ -363,7 +375,11 @@ impl Server {
             evicted_keys: self.evicted_keys,
             clients: 1,
             uptime_s: (now - self.started_at) / 1_000,
-            memory: MemorySizes::default(),
+            memory: MemorySizes {
+                limit: self.evicts_at.unwrap_or_default(),
+                evicts: self.evicts_at.is_some(),
+                ..MemorySizes::default()
+            },
             snapshot_failed: false,
             aof_write_failed: false,
             needs_replicas: self.minimum > 0,

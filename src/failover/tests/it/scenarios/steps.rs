@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! nodes N | level N | redis A [of B] [keys N] [offset N] [priority N] [version V] [disk none|aof] [files APP]
+//!     [sync-delay no] [evicts-at BYTES]
+//! save A | keys A N: the files of a stopped instance are edited
 //! monitor G A quorum N | set G OPTION VALUE
 //! set G failover on|off | set G failover off for MS |
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
@@ -126,6 +128,8 @@ fn redis(cluster: &mut FakeCluster, name: &str, options: &[&str]) {
             ["priority", priority] => server.priority = number(priority),
             ["version", version] => server.version = (*version).to_owned(),
             ["files", application] => server.files = (*application).to_owned(),
+            ["sync-delay", delay] => server.delays_full_sync = *delay == "yes",
+            ["evicts-at", bytes] => server.evicts_at = Some(number(bytes)),
             ["disk", "none"] => server.disk = Disk::Nothing,
             ["disk", "aof"] => server.disk = Disk::AppendOnly,
             _ => panic!("what is {pair:?}?"),
@@ -239,6 +243,11 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
                 server.keys = number(keys);
             }
         }
+        ("save", []) => {
+            server.saves += 1;
+            server.changes = 0;
+        }
+        ("keys", [count]) => server.keys = number(count),
         ("flush", []) => {
             server.keys = 0;
             server.offset += 20;

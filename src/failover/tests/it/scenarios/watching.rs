@@ -61,6 +61,7 @@ impl FakeCluster {
         (sighting.refused, sighting.is_down_early) = signs;
         if self.reaches(node, address) {
             sighting.has_save_points = server.map(|server| server.disk == Disk::Snapshots);
+            sighting.delays_full_sync = server.is_some_and(|server| server.delays_full_sync);
             let reconnected = sighting.link == LinkState::Disconnected;
             sighting.link = LinkState::Connected;
             sighting.reply_at = now;

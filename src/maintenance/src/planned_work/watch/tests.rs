@@ -149,6 +149,7 @@ impl Drained {
             run_id: run_id.clone(),
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         };
         self.apply(open);
         assert_eq!(self.look(), [], "one move at a time");
@@ -178,6 +179,7 @@ impl Drained {
             run_id: RunId::new("b"),
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
         let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
@@ -261,6 +263,7 @@ fn a_primary_that_moves_while_the_drain_is_ended_comes_back() {
         run_id: run_id.clone(),
         check: Default::default(),
         gap_ms: None,
+        cutoffs: BTreeMap::new(),
     });
     let (host, on) = (HERE.ip, None);
     drained.apply(Command::Planned { change: PlannedWorkChange::EndDrain { host, on } });

@@ -273,6 +273,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
         run_id: RunId::new("5b"),
         check: Default::default(),
         gap_ms: None,
+        cutoffs: Default::default(),
     });
     for _ in 0..50 {
         assert!(fleet.step());
@@ -359,6 +360,7 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
         run_id: RunId::new("1b"),
         check: Default::default(),
         gap_ms: None,
+        cutoffs: Default::default(),
     });
     for _ in 0..200 {
         assert!(fleet.step(), "it waits for the failover");

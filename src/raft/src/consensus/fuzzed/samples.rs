@@ -83,6 +83,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 run_id,
                 check: Default::default(),
                 gap_ms: None,
+                cutoffs: Default::default(),
             },
             Command::CompletePromotion { group, on: 6, epoch, proof },
         ];

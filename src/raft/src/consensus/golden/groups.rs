@@ -105,6 +105,7 @@ pub(super) fn group() -> Group {
             stage: FailoverStage::Reconfigure { steps: steps() },
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         }),
         outage: Some(Outage { since: at, votes: 2, silent_ms: Some(1_000) }),
         switches: vec![Switch {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{
-    Address, AutoFailover, ClusterId, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName, HostName,
+ Cutoff, Quarantine, ReplicationPosition,    Address, AutoFailover, ClusterId, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName, HostName,
     IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, ReconfStep, RunId, Setting,
     Timestamp,
 };
@@ -71,6 +71,15 @@ pub(super) fn member() -> Member {
         priority: None,
         joining: false,
         ..Member::default()
+    }
+}
+
+fn held_member() -> Member {
+    Member {
+        quarantine: Some(Quarantine::MORE_DATA.into()),
+        missed: Some(ReplicationPosition { replid: "e".repeat(40).into(), offset: 1_100 }.into()),
+        cutoff: Some(Cutoff::GivenUp { keys: 10, offset: Some(1_000) }),
+        ..member()
     }
 }
 
@@ -146,6 +155,7 @@ pub(super) fn commands() -> Vec<Command> {
         run_id: run_id('b'),
         check: Default::default(),
         gap_ms: (kind == FailoverKind::Exited).then_some(20_000),
+        cutoffs: BTreeMap::new(),
     };
     let mut commands = vec![
         Command::Noop,
@@ -244,6 +254,19 @@ pub(super) fn commands() -> Vec<Command> {
             error: Some("ERR Rewriting config file: Permission denied".into()),
         },
         Command::Supervised { group },
+        Command::Learn { group, on, members: BTreeMap::from([(v4(1), held_member())]) },
+        Command::OpenFailover {
+            group,
+            on,
+            kind: FailoverKind::Automatic,
+            votes: 2,
+            silent_ms: None,
+            candidate: v4(2),
+            run_id: run_id('b'),
+            check: Default::default(),
+            gap_ms: None,
+            cutoffs: BTreeMap::from([(v4(1), Cutoff::Left { keys: 10, snapshot_keys: Some(12) })]),
+        },
     ]);
     commands
 }

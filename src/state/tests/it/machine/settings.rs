@@ -134,6 +134,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
             run_id,
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         },
         other => other,
     };

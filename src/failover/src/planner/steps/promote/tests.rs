@@ -41,6 +41,7 @@ impl Scene {
             stage: FailoverStage::Promote,
             check: Default::default(),
             gap_ms: None,
+            cutoffs: BTreeMap::new(),
         });
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(FailoverAttempt {

@@ -61,6 +61,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         stage: FailoverStage::Reconfigure { steps: [(first, ReconfStep::Waiting), (second, second_is)].into() },
         check: Default::default(),
         gap_ms: None,
+        cutoffs: Default::default(),
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
