@@ -55,7 +55,9 @@ impl LostWritesFolder {
         };
         let name: String = group.name.as_str().chars().take(NAME_MAX).map(letter).collect();
         let (ip, port) = (address.ip.to_string().replace(':', "_"), address.port);
-        let file = format!("{name}.{}.{ip}-{port}.{}{ENDING}", group.id.0, fork.first);
+        // Offsets repeat after a restart: without the history, a later loss could replace the file of an older report.
+        let history: String = fork.replid.chars().take(8).map(letter).collect();
+        let file = format!("{name}.{}.{ip}-{port}.{history}-{}{ENDING}", group.id.0, fork.first);
         let (parts, waiting) = mpsc::channel(WAITING_MAX);
         let (folder, name) = (self.clone(), file.clone());
         let written = tokio::task::spawn_blocking(move || folder.write(&name, waiting));

@@ -18,9 +18,9 @@ mod subscription;
 pub use cfgserver_model::replies::LinkError;
 pub use link::{InstanceTarget, Link, RedisReply, auth_error, auth_request, request};
 pub use replication::{
-    BacklogLink, CommandReader, DeletedKey, DeletionCause, DeletionLookup, DivergedWritesError, DivergedWritesSource,
-    ExpiryTracker, FullSyncLink, RdbFraming, ResyncError, StreamCommand, StreamError, StreamLink, WriteTally,
-    classify_deletions, last_selected_database, read_diverged_writes,
+    BacklogLink, CommandReader, DatabaseClues, DeletedKey, DeletionCause, DeletionLookup, DivergedWrites,
+    DivergedWritesError, DivergedWritesSource, ExpiryTracker, FullSyncLink, RdbFraming, ResyncError, StreamCommand,
+    StreamError, StreamLink, WriteTally, classify_deletions, read_diverged_writes, unknown_database_guard,
 };
 pub use sent_secrets::SentSecrets;
 pub use subscription::{PubSubEvent, Subscription};

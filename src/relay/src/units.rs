@@ -167,7 +167,7 @@ impl UnitAssembler {
         if let Some(key) = deleted_key(&words).filter(|key| *key != UNSETTLED_SET_KEY) {
             return Some(StreamItem::AmbiguousDeletion(key.clone(), end));
         }
-        let write = WriteCommand::of(client_form(&words).unwrap_or(words))?;
+        let write = WriteCommand::of(client_form(words)?)?;
         if !write.keys().any(|key| is_relay_key(key)) {
             return Some(match write {
                 _ if write.is("HDEL") => StreamItem::AmbiguousFieldDeletion(write, end),

@@ -421,11 +421,15 @@ impl KeeperRegistry {
                 let group = state.group_named(name.as_str())?;
                 let switch = uncounted(group).filter(|switch| switch.revision == lost.switch)?;
                 let kept = KeeperLostWritesFile { keeper, file: lost.file.as_str().into() };
+                // A node may have saved only the last writes. A report that put its file out of reach would be ignored.
+                let known = group.lost.as_ref().filter(|known| known.instance == switch.from);
+                let saved =
+                    known.filter(|known| known.switch == Some(lost.switch)).and_then(|known| known.saved.clone());
                 let lost = LostWrites {
                     instance: switch.from,
                     at: Timestamp(0),
                     loss: WriteLoss::Counted(lost.count),
-                    saved: None,
+                    saved,
                     kept: Some(kept),
                     switch: Some(lost.switch),
                     run_id: None,

@@ -19,8 +19,8 @@ use bytes::BytesMut;
 use cfgserver_io::lock;
 use cfgserver_model::{GroupName, LossCount, Revision, Timestamp};
 use cfgserver_redis::{
-    CommandReader, DeletedKey, DeletionLookup, ExpiryTracker, InstanceTarget, StreamCommand, WriteTally,
-    classify_deletions, last_selected_database,
+    CommandReader, DatabaseClues, DeletedKey, DeletionLookup, ExpiryTracker, InstanceTarget, StreamCommand, WriteTally,
+    classify_deletions,
 };
 use cfgserver_state::keepers::{DivergedPrimary, KeeperLossReport, StreamExtent};
 use tokio::runtime::Handle;
@@ -293,7 +293,7 @@ fn write(
     (path, now): (&Path, Timestamp),
     ask: &dyn Fn(&[DeletedKey]) -> DeletionLookup,
 ) -> io::Result<LossCount> {
-    let database = selected(log, extent, first)?.or_else(|| ask(&[]).only_database);
+    let database = selected(log, extent, first, ask(&[]).only_database)?;
     let mut lives = ExpiryTracker::new(now);
     for command in commands(log, extent, first, database) {
         lives.observe(&command);
@@ -340,8 +340,15 @@ fn commands(
     })
 }
 
-/// Returns the database selected at offset `first`, if the history shows it.
-fn selected(log: &mut SegmentLog, extent: &StreamExtent, first: u64) -> io::Result<Option<u32>> {
+/// Returns the database selected at offset `first`, if the history shows it. `only_database` has all keys of the
+/// successor, which shares the history up to there.
+fn selected(
+    log: &mut SegmentLog,
+    extent: &StreamExtent,
+    first: u64,
+    only_database: Option<u32>,
+) -> io::Result<Option<u32>> {
+    let mut clues = DatabaseClues::default();
     for searched in SEARCHED_BYTES {
         let begin = extent.first.max(first.saturating_sub(searched));
         let (mut next, mut before) = (begin, Vec::new());
@@ -351,12 +358,12 @@ fn selected(log: &mut SegmentLog, extent: &StreamExtent, first: u64) -> io::Resu
             before.extend_from_slice(&bytes);
         }
         before.truncate((first - begin) as usize);
-        let database = last_selected_database(&before);
-        if database.is_some() || begin == extent.first {
-            return Ok(database);
+        clues = DatabaseClues::before(&before);
+        if clues.database(None).is_some() || begin == extent.first {
+            break;
         }
     }
-    Ok(None)
+    Ok(clues.database(only_database))
 }
 
 /// Removes saved writes that were archived before `limit`, and the oldest if there are too many. Blocks.
@@ -401,6 +408,19 @@ mod tests {
             encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
         }
         bytes.freeze()
+    }
+
+    #[test]
+    fn the_only_database_of_the_successor_counts_if_earlier_writes_have_left_a_key() {
+        for (shared, expected) in [("SET a 1", Some(0)), ("PING", None), ("SELECT 3", Some(3))] {
+            let dir = tempfile::tempdir().unwrap();
+            let folder = dir.path().join("orders");
+            let first = 101 + stream(&[shared]).len() as u64;
+            let (mut log, _) = SegmentLog::open(&folder, NOW).unwrap();
+            log.write(&ReplicationIds::new("a"), (101, 101), &[stream(&[shared, "SET b 1"])], NOW).unwrap();
+            let (mut log, extent) = SegmentLog::open(&folder, NOW).unwrap();
+            assert_eq!(selected(&mut log, &extent.unwrap(), first, Some(0)).unwrap(), expected, "{shared}");
+        }
     }
 
     #[test]

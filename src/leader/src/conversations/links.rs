@@ -100,7 +100,7 @@ pub trait OrderLinks: Send + Sync + 'static {
     }
 
     /// Counts an instance's writes since it diverged from the primary, and saves them if this node
-    /// has a lost-writes directory.
+    /// has a lost-writes directory. A file without a count has only the last writes.
     fn own_writes(
         &self,
         _leaver: LostWritesQuery,

@@ -118,7 +118,8 @@ impl PendingResync<'_> {
             (Ok(fork), Ok(())) => match self.read(fork).await {
                 (Ok(loss), saved) if is_exact => (loss, saved),
                 (Ok(loss), saved) => (as_lower_bound(loss), saved),
-                (Err(why), _) => {
+                (Err(why), Some(saved)) => (unknown(&why, bytes_max(info, fork)), Some(saved)),
+                (Err(why), None) => {
                     // With an AOF the estimate would count requests since the process started, not since the fork.
                     let changed = match info.aof {
                         AofState::Off => self.changed(&why).await,
@@ -191,11 +192,17 @@ impl PendingResync<'_> {
         start: Option<&Fork>,
     ) -> Option<(WriteLoss, Option<NodeLostWritesFile>)> {
         // A process that loaded its data also knows where that history ended, so its stream can be read from there.
-        if let Some(start) = start
-            && let (Ok(WriteLoss::Counted(count)), saved) = self.read(start).await
-        {
-            let count = LossCount { at_least: true, ..count };
-            return (count.writes > 0).then_some((WriteLoss::Counted(count), saved));
+        if let Some(start) = start {
+            match self.read(start).await {
+                (Ok(WriteLoss::Counted(count)), saved) => {
+                    let count = LossCount { at_least: true, ..count };
+                    return (count.writes > 0).then_some((WriteLoss::Counted(count), saved));
+                }
+                (Err(missing), Some(saved)) => {
+                    return Some((unknown(&format!("{why}, and {missing}"), None), Some(saved)));
+                }
+                _ => {}
+            }
         }
         self.changed(why).await.map(|loss| (loss, None))
     }

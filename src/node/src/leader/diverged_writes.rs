@@ -5,8 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use cfgserver_leader::conversations::LostWritesQuery;
+use cfgserver_model::text::count;
 use cfgserver_model::{LossCount, NodeId, NodeLostWritesFile};
-use cfgserver_redis::{DivergedWritesError, InstanceTarget, ResyncError, read_diverged_writes};
+use cfgserver_redis::{DivergedWrites, DivergedWritesError, InstanceTarget, ResyncError, read_diverged_writes};
 
 use crate::LostWritesFolder;
 
@@ -22,7 +23,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const SAVE_GRACE: Duration = Duration::from_millis(200);
 
 /// Counts a former primary's writes since the point of divergence, and saves them if a directory is
-/// configured.
+/// configured. If the first writes are missing, there is no count, but the rest is saved.
 pub(super) async fn read(
     leaver: LostWritesQuery,
     target: InstanceTarget,
@@ -36,12 +37,12 @@ pub(super) async fn read(
     let leaver = cfgserver_redis::DivergedWritesSource { target, fork, primary, now };
     let time_is_up = tokio::time::sleep(READ_TIMEOUT + SAVE_GRACE);
     let count = match tokio::time::timeout(READ_TIMEOUT, read_diverged_writes(&leaver, parts)).await {
-        Ok(Ok(count)) => count,
+        Ok(Ok(writes)) => whole_count(writes),
         Ok(Err(error)) => return (Err(reason(&error)), None),
         Err(_) => return (Err("it could not be read within 3 seconds".to_owned()), None),
     };
     let Some(saving) = saving else {
-        return (Ok(count), None);
+        return (count, None);
     };
     let saved = tokio::select! {
         biased;
@@ -53,7 +54,17 @@ pub(super) async fn read(
         None
     });
     let saved = saved.map(|file| NodeLostWritesFile { node, file: file.into() });
-    (Ok(count), saved)
+    (count, saved)
+}
+
+/// Returns the count if it covers all writes, and otherwise says what is missing.
+fn whole_count(writes: DivergedWrites) -> Result<LossCount, String> {
+    if writes.missing_bytes == 0 {
+        return Ok(writes.count);
+    }
+    let missing = count(writes.missing_bytes, "byte");
+    let rest = count(writes.count.writes, "write");
+    Err(format!("its replication backlog is too short: it lacks the first {missing}, and has the last {rest}"))
 }
 
 fn reason(error: &DivergedWritesError) -> String {

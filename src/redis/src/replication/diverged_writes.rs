@@ -1,18 +1,20 @@
 //! Reads the writes that an instance accepted after its replication history diverged from
 //! another's.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use cfgserver_model::replies::{backlog_start_offset, info_number, keys_per_database};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::writes::CommandEffect;
 use cfgserver_model::{Fork, LossCount, Timestamp};
 use tokio::sync::mpsc;
 
+use crate::replication::framing::first_whole_write;
 use crate::replication::{
-    BacklogLink, DeletionLookup, ExpiryTracker, ResyncError, StreamCommand, WriteTally, classify_deletions,
-    last_selected_database,
+    BacklogLink, DatabaseClues, DeletionLookup, ExpiryTracker, ResyncError, StreamCommand, WriteTally,
+    classify_deletions,
 };
 use crate::{InstanceTarget, Link, LinkError, request};
 
@@ -22,6 +24,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DELETION_LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 /// Increasing distances before the fork that are searched for the last `SELECT`.
 const SEARCHED_BYTES: [u64; 2] = [1 << 20, 32 << 20];
+/// Maximum length of a backlog that is held in memory to find its first whole write. Of a longer one, only the end is read.
+const FRAMED_BYTES_MAX: u64 = 128 << 20;
 
 /// An instance that may hold writes that the current primary does not have.
 #[derive(Clone, Debug)]
@@ -34,11 +38,17 @@ pub struct DivergedWritesSource {
     pub now: Timestamp,
 }
 
+/// The writes that only one instance has, as far as its backlog still holds them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DivergedWrites {
+    pub count: LossCount,
+    /// Length of the stream between the fork and the first write that could be read.
+    pub missing_bytes: u64,
+}
+
 /// Why the writes that only one instance has could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DivergedWritesError {
-    #[error("its replication backlog is too short: {missing} bytes are missing")]
-    BacklogTooShort { missing: u64 },
     /// The instance has no backlog: it never had a replica, or has had none for an hour.
     #[error("it keeps no replication backlog")]
     NoBacklog,
@@ -60,21 +70,36 @@ impl From<LinkError> for DivergedWritesError {
 pub async fn read_diverged_writes(
     leaver: &DivergedWritesSource,
     saved: Option<mpsc::Sender<Bytes>>,
-) -> Result<LossCount, DivergedWritesError> {
+) -> Result<DivergedWrites, DivergedWritesError> {
     let fork = &leaver.fork;
     let mut link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
     let history = BacklogInfo::read(&mut link).await?;
-    // Without a backlog, Redis does not advance its offset, so the check below would report no writes.
+    // Without a backlog, Redis does not advance its offset, so no writes would be reported.
     let oldest = history.backlog.ok_or(DivergedWritesError::NoBacklog)?;
-    if history.last < fork.first {
+    let mut first = fork.first;
+    if oldest > first {
+        first = oldest.max(history.last.saturating_sub(FRAMED_BYTES_MAX));
+        let bytes = read_bytes(&leaver.target, fork, first..history.last + 1).await?;
+        first += first_whole_write(&bytes) as u64;
+    }
+    let start = Fork { first, ..fork.clone() };
+    let count = read_from(leaver, link, &history, &start, saved).await?;
+    Ok(DivergedWrites { count, missing_bytes: first - fork.first })
+}
+
+/// Reads and counts the writes from `start` on, where a command begins.
+async fn read_from(
+    leaver: &DivergedWritesSource,
+    link: Link,
+    history: &BacklogInfo,
+    start: &Fork,
+    saved: Option<mpsc::Sender<Bytes>>,
+) -> Result<LossCount, DivergedWritesError> {
+    if history.last < start.first {
         return Ok(LossCount::default());
     }
-    if oldest > fork.first {
-        let missing = oldest - fork.first;
-        return Err(DivergedWritesError::BacklogTooShort { missing });
-    }
     // Look for a write before the costly passes: usually there are only PINGs, and clients are paused meanwhile.
-    let mut part = BacklogRange::begin(link, fork, history.last, None).await?;
+    let mut part = BacklogRange::begin(link, start, history.last, None).await?;
     loop {
         match part.next().await? {
             None => return Ok(LossCount::default()),
@@ -83,21 +108,21 @@ pub async fn read_diverged_writes(
         }
     }
     drop(part);
-    let database = selected_before(&leaver.target, &history, fork).await?;
+    let database = selected_at(&leaver.target, history, start).await?;
     let mut lives = ExpiryTracker::new(leaver.now.max(history.time));
     let link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
-    let mut part = BacklogRange::begin(link, fork, history.last, database).await?;
+    let mut part = BacklogRange::begin(link, start, history.last, database).await?;
     while let Some(command) = part.next().await? {
         lives.observe(&command);
     }
     let answers = match lives.unresolved_keys() {
         [] => DeletionLookup::all_by_clients(&[]),
-        asked => classify_deletions(&leaver.primary, fork, asked, DELETION_LOOKUP_TIMEOUT).await,
+        asked => classify_deletions(&leaver.primary, &leaver.fork, asked, DELETION_LOOKUP_TIMEOUT).await,
     };
     let evicts = history.has_evicted;
     let (mut tally, mut saved) = (WriteTally::new(lives.second_pass(DeletionLookup { evicts, ..answers })), saved);
     let link = Link::connect(&leaver.target, CONNECT_TIMEOUT).await?;
-    let mut part = BacklogRange::begin(link, fork, history.last, database).await?;
+    let mut part = BacklogRange::begin(link, start, history.last, database).await?;
     while let Some(command) = part.next().await? {
         if let Some(part) = tally.add(&command) {
             hand_on(&mut saved, part).await;
@@ -219,29 +244,39 @@ impl BacklogInfo {
     }
 }
 
-/// Returns the database that is selected at the fork. The stream does not repeat it there, so the
-/// backlog is searched for the last `SELECT` before it.
-async fn selected_before(
+/// Returns the database that is selected at `start`, if the backlog and the instance's keys show it.
+async fn selected_at(
     target: &InstanceTarget,
     history: &BacklogInfo,
-    fork: &Fork,
+    start: &Fork,
 ) -> Result<Option<u32>, DivergedWritesError> {
-    let oldest = history.backlog.unwrap_or(fork.first);
+    let oldest = history.backlog.unwrap_or(start.first);
     for searched in SEARCHED_BYTES {
-        let first = fork.first.saturating_sub(searched).max(oldest);
-        if first >= fork.first {
-            return Ok(history.only_database());
+        let first = start.first.saturating_sub(searched).max(oldest);
+        let mut clues = DatabaseClues::before(&read_bytes(target, start, first..start.first).await?);
+        if clues.database(None).is_none() && history.only_database().is_some() {
+            let link = Link::connect(target, CONNECT_TIMEOUT).await?;
+            let mut part = BacklogRange::begin(link, start, history.last, None).await?;
+            while let Some(command) = part.next().await? {
+                clues.observe(&command);
+            }
         }
-        let link = Link::connect(target, CONNECT_TIMEOUT).await?;
-        let stream = BacklogLink::begin(link, &fork.replid, first, None).await?;
-        let before = stream.bytes(first, fork.first - 1).await?;
-        let database = last_selected_database(&before);
-        let known = database.or(history.only_database());
-        if known.is_some() || first == oldest {
-            return Ok(known);
+        let database = clues.database(history.only_database());
+        if database.is_some() || first == oldest {
+            return Ok(database);
         }
     }
     Ok(None)
+}
+
+/// Returns the bytes at these offsets of the history that `fork` names, unparsed.
+async fn read_bytes(target: &InstanceTarget, fork: &Fork, offsets: Range<u64>) -> Result<BytesMut, ResyncError> {
+    if offsets.is_empty() {
+        return Ok(BytesMut::new());
+    }
+    let link = Link::connect(target, CONNECT_TIMEOUT).await?;
+    let stream = BacklogLink::begin(link, &fork.replid, offsets.start, None).await?;
+    stream.bytes(offsets.start, offsets.end - 1).await
 }
 
 #[cfg(test)]

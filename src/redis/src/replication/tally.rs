@@ -10,7 +10,7 @@ use cfgserver_model::resp::encode_request;
 use cfgserver_model::writes::{CommandEffect, client_form};
 
 use crate::replication::expiry_tracker::hash_of;
-use crate::replication::{CommandReader, DeletionCause, ExpiryTracker, StreamCommand};
+use crate::replication::{DeletionCause, ExpiryTracker, StreamCommand};
 
 /// Size of the chunks in which commands are emitted.
 const PART_BYTES: usize = 256 << 10;
@@ -22,9 +22,16 @@ pub struct WriteTally {
     count: LossCount,
     keys: HashSet<u64, BuildHasherDefault<DefaultHasher>>,
     part: BytesMut,
-    /// The database that the commands have selected.
-    selected: Option<u32>,
+    destination: Destination,
     transaction: TallyTransaction,
+}
+
+/// The database that the emitted commands go to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    NothingEmitted,
+    Unknown,
+    Database(u32),
 }
 
 /// The transaction state of the stream. A transaction with no emitted command is omitted.
@@ -32,7 +39,8 @@ pub struct WriteTally {
 enum TallyTransaction {
     None,
     Begins,
-    Open,
+    /// The transaction has been emitted from this index of the chunk on.
+    Open(usize),
     /// A relay batch. The other region has these writes and will resend them.
     Relayed,
 }
@@ -45,12 +53,12 @@ impl WriteTally {
             count: LossCount::default(),
             keys: HashSet::default(),
             part: BytesMut::new(),
-            selected: None,
+            destination: Destination::NothingEmitted,
             transaction: TallyTransaction::None,
         }
     }
 
-    /// Adds a command. Returns the buffered commands once they fill a chunk.
+    /// Adds a command. Returns the buffered commands once they fill a chunk, but never a part of a transaction.
     pub fn add(&mut self, command: &StreamCommand) -> Option<Bytes> {
         match CommandEffect::of(&command.args) {
             CommandEffect::Upkeep | CommandEffect::Message => {}
@@ -70,67 +78,67 @@ impl WriteTally {
             CommandEffect::Write(keys) => match self.lives.observe(command) {
                 DeletionCause::Expiry => {}
                 DeletionCause::Unclear => self.count.at_least = true,
-                DeletionCause::Client => {
-                    let hashes = keys.into_iter().map(|key| hash_of(command.database, key, None));
-                    self.keys.extend(hashes);
-                    self.write(command);
-                }
+                DeletionCause::Client => self.write(command, &keys),
             },
         }
-        (self.part.len() >= PART_BYTES).then(|| self.part.split().freeze())
+        let is_full = self.part.len() >= PART_BYTES && self.transaction == TallyTransaction::None;
+        is_full.then(|| self.part.split().freeze())
     }
 
-    fn write(&mut self, command: &StreamCommand) {
+    fn write(&mut self, command: &StreamCommand, keys: &[&[u8]]) {
+        let Some(words) = client_form(command.args.clone()) else {
+            return;
+        };
         let before = self.part.len();
         encode_request(&command.args, &mut self.part);
         self.count.writes += 1;
         self.count.bytes += (self.part.len() - before) as u64;
+        self.keys.extend(keys.iter().map(|key| hash_of(command.database, key, None)));
         self.part.truncate(before);
         if self.lives.is_over(command) {
             return;
         }
-        if let Some(database) = command.database.filter(|_| self.selected != command.database) {
-            encode_request(&["SELECT", &database.to_string()], &mut self.part);
-            self.selected = command.database;
+        let destination = command.database.map_or(Destination::Unknown, Destination::Database);
+        if destination != self.destination {
+            self.destination = destination;
+            match command.database {
+                Some(database) => encode_request(&["SELECT", &database.to_string()], &mut self.part),
+                None => self.part.extend_from_slice(&unknown_database_guard()),
+            }
         }
         if self.transaction == TallyTransaction::Begins {
             encode_request(&["MULTI"], &mut self.part);
-            self.transaction = TallyTransaction::Open;
+            self.transaction = TallyTransaction::Open(before);
         }
-        let rewritten = client_form(&command.args);
-        encode_request(rewritten.as_ref().unwrap_or(&command.args), &mut self.part);
+        encode_request(&words, &mut self.part);
     }
 
     fn end_transaction(&mut self) {
-        if self.transaction == TallyTransaction::Open {
+        if matches!(self.transaction, TallyTransaction::Open(_)) {
             encode_request(&["EXEC"], &mut self.part);
         }
         self.transaction = TallyTransaction::None;
     }
 
-    /// Returns the count and the last chunk. A truncated transaction is closed with `EXEC`;
-    /// otherwise Redis would discard all of it.
+    /// Returns the count and the last chunk. A transaction whose end is missing is counted but not
+    /// emitted: a part of it, such as a debit without its credit, would damage the data.
     pub fn finish(mut self) -> (LossCount, Bytes) {
-        self.end_transaction();
+        if let TallyTransaction::Open(start) = self.transaction {
+            self.part.truncate(start);
+        }
         self.count.keys = self.keys.len() as u64;
         (self.count, self.part.freeze())
     }
 }
 
-/// Returns the database that is selected at the end of `bytes`, which may start in the middle of a
-/// command.
-pub fn last_selected_database(bytes: &[u8]) -> Option<u32> {
-    let begins = (0..bytes.len()).filter(|at| bytes[*at] == b'*' && (*at == 0 || bytes[at - 1] == b'\n'));
-    // Try several starts: a value can look like a command, but parsing from it does not reach the end of the bytes.
-    for begin in begins.take(16) {
-        let (mut input, mut reader) = (BytesMut::from(&bytes[begin..]), CommandReader::new(0, None));
-        while let Ok(Some(command)) = reader.read(&mut input) {
-            if input.is_empty() {
-                return command.database;
-            }
-        }
-    }
-    None
+/// Returns the six lines that precede writes whose database is unknown. If they are piped to a
+/// server, it quotes the advice in an error and closes the connection, instead of applying the
+/// writes to database 0.
+pub fn unknown_database_guard() -> Bytes {
+    let mut guard = BytesMut::new();
+    encode_request(&["the database is unknown, so run: tail -n +7 FILE | redis-cli -n DATABASE --pipe"], &mut guard);
+    encode_request(&["QUIT"], &mut guard);
+    guard.freeze()
 }
 
 #[cfg(test)]
@@ -140,51 +148,46 @@ mod tests {
 
     use super::*;
     use crate::DeletionLookup;
-
-    fn stream(commands: &[&str]) -> Vec<u8> {
-        let mut bytes = BytesMut::new();
-        for command in commands {
-            encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
-        }
-        bytes.to_vec()
-    }
-
-    #[test]
-    fn the_selected_database_is_found_from_the_middle_of_a_command_on() {
-        let bytes = stream(&["SET k v", "SELECT 3", "SET k \r\n*1\r\n$4\r\nPING\r\n", "INCR n"]);
-        assert_eq!(last_selected_database(&bytes), Some(3));
-        assert_eq!(last_selected_database(&bytes[4..]), Some(3), "from the middle on");
-        assert_eq!(last_selected_database(&stream(&["SET k v"])), None);
-        assert_eq!(last_selected_database(b""), None);
-    }
+    use crate::replication::testing::{commands, stream};
 
     /// The count, and the commands that are handed on.
-    fn tally(commands: &[&str]) -> (LossCount, Bytes) {
-        let (mut input, mut reader) = (BytesMut::from(&stream(commands)[..]), CommandReader::new(0, None));
-        let commands: Vec<StreamCommand> = std::iter::from_fn(|| reader.read(&mut input).unwrap()).collect();
+    fn tally(texts: &[&str]) -> (LossCount, Vec<u8>) {
+        let commands = commands(texts);
         let mut lives = ExpiryTracker::new(Timestamp(1_000_000));
         for command in &commands {
             lives.observe(command);
         }
         let mut tally = WriteTally::new(lives.second_pass(DeletionLookup::unknown()));
-        assert!(commands.iter().all(|command| tally.add(command).is_none()));
-        tally.finish()
+        let mut saved: Vec<u8> = commands.iter().filter_map(|command| tally.add(command)).flatten().collect();
+        let (count, last) = tally.finish();
+        saved.extend(last);
+        (count, saved)
     }
 
     #[test]
-    fn a_transaction_that_was_cut_can_be_written_again() {
-        let (count, saved) = tally(&["SELECT 3", "MULTI", "SET a 1", "SELECT 4", "SET b 1"]);
-        let expected = ["SELECT 3", "MULTI", "SET a 1", "SELECT 4", "SET b 1", "EXEC"];
-        assert_eq!((count.writes, saved), (2, stream(&expected).into()));
+    fn a_transaction_is_saved_whole_or_not_at_all() {
+        let whole = ["SELECT 3", "MULTI", "SET a 1", "SELECT 4", "SET b 1", "EXEC"];
+        let large = format!("SET c {}", "x".repeat(PART_BYTES));
+        let (count, saved) = tally(&[&whole[..], &["MULTI", &large, "SET d 1"]].concat());
+        assert_eq!((count.writes, saved), (4, stream(&whole)));
         // Neither an EXEC without its MULTI nor a transaction with no writes left is saved.
-        let (_, saved) = tally(&["SET a 1", "EXEC", "MULTI", "DEL b", "EXEC", "SET c 1"]);
-        assert_eq!(saved, stream(&["SET a 1", "SET c 1"]));
+        let (_, saved) = tally(&["SELECT 0", "SET a 1", "EXEC", "MULTI", "DEL b", "EXEC", "SET c 1"]);
+        assert_eq!(saved, stream(&["SELECT 0", "SET a 1", "SET c 1"]));
     }
 
     #[test]
-    fn an_entry_of_a_capped_stream_is_saved_as_a_client_can_send_it() {
-        let (_, saved) = tally(&["XADD s MAXLEN = 5 LIMIT 9 1-1 f v"]);
-        assert_eq!(saved, stream(&["XADD s MAXLEN = 5 1-1 f v"]));
+    fn entries_of_streams_are_saved_as_a_client_can_send_them() {
+        let capped = "XADD s MAXLEN = 5 LIMIT 9 1-1 f v";
+        let (count, saved) = tally(&["SELECT 0", capped, "XADD s IDMP p 7 1-2 f v", "XADD s IDMP p 7 * f v"]);
+        assert_eq!((count.writes, saved), (2, stream(&["SELECT 0", "XADD s MAXLEN = 5 1-1 f v", "XADD s 1-2 f v"])));
+    }
+
+    #[test]
+    fn writes_of_an_unknown_database_are_saved_behind_a_guard() {
+        let writes = ["MULTI", "SET a 1", "EXEC", "SET b 1", "SELECT 0", "SET c 1"];
+        let guard = unknown_database_guard();
+        assert_eq!(tally(&writes).1, [&guard[..], &stream(&writes)].concat());
+        assert_eq!(guard.split_inclusive(|byte| *byte == b'\n').count(), 6);
     }
 
     #[test]

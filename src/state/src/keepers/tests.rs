@@ -1,10 +1,13 @@
 //! Which groups a keeper follows, and what the leader makes of its reports.
 
 use cfgserver_model::testing::{ADDRESSES, member};
-use cfgserver_model::{Member, Timestamp};
+use cfgserver_model::{Member, NodeLostWritesFile, RunId, Timestamp};
 
 use super::*;
-use crate::{AppliedFile, Command, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, apply};
+use crate::{
+    AppliedFile, Command, DesiredMembers, Entry, FleetChange, LEVEL, MembersChange, PlannedWorkChange, SwitchProof,
+    apply,
+};
 
 const NOW: Instant = Instant(100_000);
 
@@ -138,4 +141,36 @@ fn a_replica_that_only_a_keeper_knows_becomes_a_member_again() {
     let group = state.groups().next().unwrap();
     let members: BTreeSet<Address> = group.members.keys().copied().collect();
     assert_eq!(members, [primary, abroad].into());
+}
+
+#[test]
+fn a_keeper_is_heard_after_a_node_has_saved_only_the_last_writes() {
+    let mut state = state();
+    let orders = |state: &State| state.group_named("orders").unwrap().clone();
+    let group = orders(&state);
+    let proof = SwitchProof { run_id: RunId::new("b"), lineage: None, fork: None };
+    let adopt = Command::Adopt { group: group.id, on: group.version, primary: ADDRESSES[1], proof };
+    apply(&mut state, &Entry::new(adopt, Timestamp(2)));
+    let switch = state.revision();
+    let last_writes = LostWrites {
+        instance: ADDRESSES[0],
+        at: Timestamp(3),
+        loss: WriteLoss::Unknown { why: "its replication backlog is too short".into(), bytes_max: Some(9) },
+        saved: Some(NodeLostWritesFile { node: 1, file: "last.resp".into() }),
+        kept: None,
+        switch: Some(switch),
+        run_id: None,
+        confirmed: None,
+    };
+    apply(&mut state, &Entry::new(Command::LoseWrites { group: group.id, lost: last_writes }, Timestamp(3)));
+
+    let mut keepers = KeeperRegistry::default();
+    let count = LossCount { writes: 7, ..LossCount::default() };
+    let found = KeeperLossReport { switch, count, file: "all.resp".to_owned() };
+    keepers.record(KeeperReport { lost: [(group.name.clone(), found)].into(), ..report(ADDRESSES[0], &[]) }, NOW);
+    for (group, lost) in keepers.losses(&state, NOW) {
+        apply(&mut state, &Entry::new(Command::LoseWrites { group, lost }, Timestamp(4)));
+    }
+    assert!(orders(&state).lost.as_ref().unwrap().kept.is_some());
+    assert!(keepers.losses(&state, NOW).is_empty());
 }

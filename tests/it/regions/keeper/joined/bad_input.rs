@@ -142,6 +142,27 @@ fn a_write_that_fails_in_the_deciding_region_is_saved() {
     assert_eq!(saved, "*3\r\n$4\r\nSADD\r\n$5\r\nmixed\r\n$7\r\nfrom nj\r\n");
 }
 
+/// Redis replicates `XADD IDMP` in a form that no client may send, and also replicates a retry that added nothing.
+#[test]
+fn idempotent_entries_of_a_stream_cross_once() {
+    let Some((lab, newer)) = Lab::open().zip(release("8")) else {
+        return;
+    };
+    let regions = Regions::joined(&lab, &newer, 1);
+    regions.wait_running();
+    for (side, stream) in [(BJ, "from-bj"), (NJ, "from-nj")] {
+        for order in ["1", "2", "1"] {
+            regions.call(side, &["XADD", stream, "MAXLEN", "9", "IDMP", "shop", order, "*", "order", order]);
+        }
+        regions.call(side, &["XADD", stream, "IDMPAUTO", "shop", "*", "order", "3"]);
+    }
+    assert_eq!(regions.wait_equal(), 2);
+    for (side, stream) in [(NJ, "from-bj"), (BJ, "from-nj")] {
+        assert_eq!(regions.call(side, &["XLEN", stream]).to_string(), "3");
+    }
+    assert!(regions.row()["lost"].is_null(), "{}", regions.row());
+}
+
 /// Redis 8 replicates `HINCRBYFLOAT` as a command that Redis 7 does not have.
 #[test]
 fn writes_cross_while_one_region_is_upgraded() {
