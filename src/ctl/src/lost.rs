@@ -2,6 +2,7 @@
 //!
 //! Queries one node for the loss reports, then fetches the commands from the nodes that saved them.
 
+mod export;
 mod keys;
 
 use std::time::Duration;
@@ -10,15 +11,14 @@ use anyhow::{Context as _, bail};
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, NodeClient, block_on, strip_error_code};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
-use cfgserver_io::clock::Clock;
-use cfgserver_io::{complain, output};
-use cfgserver_model::text::{count, format_loss_with_verdict};
+use cfgserver_io::complain;
+use cfgserver_model::text::{count, format_loss_with_verdict, shell};
 use cfgserver_model::{HostPort, LossCount, Timestamp, WriteLoss};
 use cfgserver_protocol::{JoinedRow, JoinedStatus};
 use cfgserver_redis::request;
 use cfgserver_state::keepers::SupersededWrites;
 use clap::Args;
-use keys::{keys, lines, without_expired};
+use keys::{keys, lines};
 use serde_json::Value;
 
 use crate::status::say_wrapped;
@@ -31,8 +31,11 @@ pub const HELP: &str = "\
 Examples:
   cfgserver lost                                     # show what was lost in each failover
   cfgserver lost orders-17                           # list the keys, if a node saved the commands (--lost-writes-dir)
-  cfgserver lost orders-17 --commands > lost.resp    # export the commands lost in the last failover
+  cfgserver lost orders-17 --commands > lost.resp    # export the commands of the last loss
   redis-cli -h 10.0.0.7 --pipe < lost.resp           # replay them; review them first, as they may overwrite newer values
+
+--commands prints nothing and fails if the last loss has no saved commands, or if the group has failed over since: name an older
+loss with --at. It also fails if the database of the writes is unknown: give it with --database.
 
 Exit codes: 0 printed, 1 refused or commands not available, 64 invalid command line.";
 
@@ -47,9 +50,15 @@ pub struct LostOptions {
     /// Print JSON
     #[arg(long, conflicts_with = "commands")]
     json: bool,
-    /// Print the commands lost in the group's last failover, for redis-cli --pipe
+    /// Print the commands of the group's last loss, for redis-cli --pipe
     #[arg(long, requires = "group")]
     commands: bool,
+    /// With --commands: print the loss of this time instead, in Unix milliseconds, as `cfgserver lost GROUP` shows it
+    #[arg(long, value_name = "TIME", requires = "commands")]
+    at: Option<u64>,
+    /// With --commands: the database of the writes that are listed with `db?`. All others keep their own
+    #[arg(long, value_name = "NUMBER", requires = "commands")]
+    database: Option<u32>,
 }
 
 /// Runs `cfgserver lost`. Returns the exit code.
@@ -71,9 +80,10 @@ pub fn run(options: &LostOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
         match (options.json, options.commands, outdated.last()) {
             (_, true, Some(last)) if reports.is_empty() => {
                 complain!("cfgserver: {}", outdated_line(last));
+                complain!("{}", export::listing_advice(&last.group));
                 Ok(EXIT_FAILED)
             }
-            (_, true, _) => commands(nodes, &reports).await,
+            (_, true, _) => Ok(export::run(options, nodes, &reports).await),
             (true, ..) => json(options, nodes, reports, outdated).await,
             (.., Some(_)) if reports.is_empty() => Ok(say_outdated(&outdated)),
             _ => Ok(text(options, nodes, &reports).await?.max(say_outdated(&outdated))),
@@ -113,40 +123,18 @@ async fn saved(nodes: &ClusterClient, report: &Value) -> anyhow::Result<Option<V
     };
     let place = report["node-address"].as_str().context("the node that saved them has left the cluster")?;
     let place: HostPort = place.parse().context("the node that saved them has no address")?;
-    let mut node = NodeClient::connect_only(&nodes.login, &place).await?;
+    let saved_on = || format!("the writes are saved on {}, where root can run this command", place.host);
+    let mut node = NodeClient::connect_only(&nodes.login, &place).await.with_context(saved_on)?;
     let mut commands = Vec::new();
     loop {
         let offset = commands.len().to_string();
         let reply = node.call(request(["CFG", "LOST", group, file, &offset])).await;
-        match reply
-            .with_context(|| format!("the writes are saved on {}, where root can run this command", place.host))?
-        {
+        match reply.with_context(saved_on)? {
             Ok(part) if part.is_empty() => return Ok(Some(commands)),
             Ok(part) => commands.extend_from_slice(&part),
             Err(refusal) => bail!("the node at {place}: {}", strip_error_code(&refusal)),
         }
     }
-}
-
-/// Prints the commands lost in the last switch, except those for keys that have since expired.
-async fn commands(nodes: &ClusterClient, reports: &[Value]) -> anyhow::Result<u8> {
-    let has_file = |report: &&Value| report["file"].is_string();
-    let Some(last) = reports.iter().rfind(has_file).or(reports.last()) else {
-        complain!("cfgserver: nothing was lost");
-        return Ok(EXIT_OK);
-    };
-    let Some(commands) = saved(nodes, last).await? else {
-        match last["keeper"].as_str().zip(last["keeper-file"].as_str()) {
-            Some((keeper, file)) => {
-                complain!("cfgserver: {}; keeper {keeper} saved the commands on its host, in {file}", loss(last))
-            }
-            None => complain!("cfgserver: {}; no commands were saved", loss(last)),
-        }
-        return Ok(EXIT_FAILED);
-    };
-    let living = without_expired(&commands, Clock::start().wall())?;
-    output::print(&living);
-    Ok(EXIT_OK)
 }
 
 async fn json(
@@ -178,7 +166,6 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
     }
     let mut code = EXIT_OK;
     for report in reports {
-        let (date, time) = Timestamp(report["at"].as_u64().unwrap_or_default()).date_and_time();
         let text = |name: &str| report[name].as_str().unwrap_or("?").to_owned();
         let (group, instance, primary) = (text("group"), text("instance"), text("primary"));
         let saved_on = report["node"].as_u64().map_or_else(String::new, |node| format!(", saved on node {node}"));
@@ -188,12 +175,17 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
             true => instance,
             false => format!("{instance} -> {primary}"),
         };
-        say_wrapped(&format!("{date} {time}  {group}: {instances}: {}{saved_on}{kept}\n", loss(report)));
+        say_wrapped(&format!("{}  {group}: {instances}: {}{saved_on}{kept}\n", when(report), loss(report)));
         if options.group.is_none() {
             continue;
         }
         match saved(nodes, report).await {
-            Ok(Some(commands)) => say_sanitized(&lines(&keys(&commands)?, options.full)),
+            Ok(Some(commands)) => {
+                say_sanitized(&lines(&keys(&commands)?, options.full));
+                if export::is_printable(report) {
+                    say_sanitized(&format!("    to export them: {}\n", export_command(report, "")));
+                }
+            }
             Ok(None) => {}
             Err(error) => {
                 complain!("cfgserver: the commands cannot be read: {error:#}");
@@ -204,8 +196,23 @@ async fn text(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) -
     Ok(code)
 }
 
+/// Returns the command that exports the writes of this report, with `more` options.
+fn export_command(report: &Value, more: &str) -> String {
+    let options = format!("--commands --at {}{more}", report["at"]);
+    format!("cfgserver lost {}", shell::operand_with(report["group"].as_str().unwrap_or("?"), &options))
+}
+
+fn when(report: &Value) -> String {
+    let (date, time) = Timestamp(report["at"].as_u64().unwrap_or_default()).date_and_time();
+    format!("{date} {time}")
+}
+
 /// Describes the amount of data lost in a report.
 fn loss(report: &Value) -> String {
+    format_loss_with_verdict(&amount(report), serde_json::from_value(report["confirmed"].clone()).ok())
+}
+
+fn amount(report: &Value) -> WriteLoss {
     let number = |name: &str| report[name].as_u64();
     let counted = number("writes").map(|writes| LossCount {
         writes,
@@ -214,9 +221,8 @@ fn loss(report: &Value) -> String {
         // Nodes before 0.4.0 do not send `at-least`, so treat any count from a keeper as a lower bound.
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
-    let loss = counted.map_or_else(
+    counted.map_or_else(
         || WriteLoss::Unknown { why: report["unknown"].as_str().unwrap_or("?").into(), bytes_max: number("bytes-max") },
         WriteLoss::Counted,
-    );
-    format_loss_with_verdict(&loss, serde_json::from_value(report["confirmed"].clone()).ok())
+    )
 }

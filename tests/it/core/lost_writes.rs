@@ -1,7 +1,8 @@
 //! What a failover has lost, by real Redis and real nodes: the writes that a former primary has alone are counted and saved
 //! before it becomes a replica.
 
-use std::process::Output;
+use std::fs::File;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
@@ -64,6 +65,23 @@ fn lost(cluster: &Cluster, words: &[&str]) -> Output {
     command.output().unwrap()
 }
 
+/// Expects `--commands` to refuse for this reason. Returns the arguments of `lost` that it advises.
+fn refused_commands(cluster: &Cluster, why: &str) -> String {
+    let refused = lost(cluster, &["alpha", "--commands"]);
+    let text = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && refused.stdout.is_empty() && text.contains(why), "{refused:?}");
+    text.trim_end().rsplit_once("cfgserver lost ").unwrap().1.to_owned()
+}
+
+/// Replays commands as the manual says.
+fn pipe(to: &Redis, options: &[&str], commands: &[u8]) -> Output {
+    let file = to.folder().join("lost.resp");
+    std::fs::write(&file, commands).unwrap();
+    let mut command = Command::new("redis-cli");
+    command.args(["-p", &to.port.to_string(), "--pipe"]).args(options).stdin(File::open(file).unwrap());
+    command.output().unwrap()
+}
+
 #[test]
 fn the_writes_that_a_former_primary_has_alone_are_counted_and_saved() {
     let Some(world) = Lab::open() else { return };
@@ -92,6 +110,8 @@ fn the_writes_that_a_former_primary_has_alone_are_counted_and_saved() {
     let (_, json) = shown(&lost(&cluster, &["alpha", "--json"]));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((json[0]["writes"].as_u64(), json[0]["changed"][0]["key"].as_str()), (Some(4), Some("a")));
+    let file = json[0]["file"].as_str().unwrap();
+    assert!(file.contains(&group.at(new).info("master_replid2")[..8]), "another history must not replace {file}");
     let commands = lost(&cluster, &["alpha", "--commands"]).stdout;
     let mut client = group.at(new).client().unwrap();
     client.send_bytes(&commands).unwrap();
@@ -128,7 +148,7 @@ fn expired_keys_are_no_lost_writes() {
 }
 
 #[test]
-fn what_cannot_be_counted_is_said_with_its_reason() {
+fn what_cannot_be_counted_is_said_with_its_reason_and_never_replaced_by_an_older_loss() {
     let Some(world) = Lab::open() else { return };
     let (mut cluster, mut group) = scene(&world, "repl-backlog-size 16kb");
     let new = write_behind_the_back(&mut cluster, &mut group, |old| {
@@ -141,14 +161,59 @@ fn what_cannot_be_counted_is_said_with_its_reason() {
     group.wait_all_follow(new);
     let text = shown(&lost(&cluster, &["alpha"])).1;
     assert!(text.contains("its replication backlog is too short"), "{text}");
+    let rest = lost(&cluster, &["alpha", "--commands"]);
+    assert!(String::from_utf8_lossy(&rest.stderr).contains("only the last of the lost writes"), "{rest:?}");
+    assert!(pipe(group.at(new), &[], &rest.stdout).status.success());
+    assert_eq!(group.at(new).call(&["EXISTS", "0"]).to_string(), "0");
+    assert_eq!(group.at(new).call(&["EXISTS", "30", "39"]).to_string(), "2");
 
     cluster.wait_healthy(&group);
     group.at(new).kill();
     wait_until("a replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != new);
+    // The crash has no report until the instance returns.
+    wait_until("the earlier loss is not printed", FAILOVER, || {
+        !lost(&cluster, &["alpha", "--commands"]).status.success()
+    });
     group.at(new).restart();
     wait_known(&cluster, "what was lost is unknown: it was restarted");
     let last = cluster.nodes[0].primary_of("alpha");
     group.wait_all_follow(last);
+    let advice = refused_commands(&cluster, "no commands were saved");
+    assert_eq!(lost(&cluster, &advice.split(' ').collect::<Vec<_>>()).stdout, rest.stdout);
+}
+
+#[test]
+fn writes_of_an_unknown_database_are_replayed_only_when_it_is_given() {
+    let Some(world) = Lab::open() else { return };
+    let (mut cluster, mut group) = scene(&world, "repl-backlog-size 16kb");
+    assert!(group.members[0].call(&["SET", "config", "of another application"]).is_ok());
+    let mut shop = group.members[0].client().unwrap();
+    assert!(shop.call(&["SELECT", "2"]).is_ok());
+    for key in 0..200 {
+        assert!(shop.call(&["SET", &key.to_string(), &"x".repeat(1_000)]).is_ok());
+        assert_eq!(shop.call(&["WAIT", "2", "0"]).to_string(), "2");
+    }
+    let new =
+        write_behind_the_back(&mut cluster, &mut group, |_| assert!(shop.call(&["SET", "config", "lost"]).is_ok()));
+    wait_known(&cluster, "1 write");
+    group.wait_all_follow(new);
+    let primary = &*group.at(new);
+    let mut shop = primary.client().unwrap();
+    assert!(shop.call(&["SELECT", "2"]).is_ok());
+
+    let advice = refused_commands(&cluster, "database").replace("NUMBER", "2");
+    let commands = lost(&cluster, &advice.split(' ').collect::<Vec<_>>()).stdout;
+    assert!(pipe(primary, &[], &commands).status.success());
+    assert_eq!(shop.call(&["GETDEL", "config"]).text(), "lost");
+
+    // The file itself, which is all that a keeper offers, is refused by the server unless its advice is followed.
+    let folders = cluster.nodes.iter().flat_map(|node| std::fs::read_dir(node.folder().join("lost")).unwrap());
+    let saved = std::fs::read_to_string(folders.last().unwrap().unwrap().path()).unwrap();
+    assert!(!pipe(primary, &[], saved.as_bytes()).status.success());
+    let tail: String = saved.split_inclusive('\n').skip(6).collect();
+    assert!(saved.contains("tail -n +7") && pipe(primary, &["-n", "2"], tail.as_bytes()).status.success());
+    assert_eq!(shop.call(&["GET", "config"]).text(), "lost");
+    assert_eq!(primary.call(&["GET", "config"]).text(), "of another application");
 }
 
 /// Its configuration makes it a master at each start, and an append-only file shows no history.

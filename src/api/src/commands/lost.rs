@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, ConfirmedLoss, Group, LostWrites, NodeId, Revision, Timestamp, WriteLoss};
+use cfgserver_model::{Address, ConfirmedLoss, Group, LostWrites, NodeId, Revision, Switch, Timestamp, WriteLoss};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{HistoryEvent, State, SwitchKind};
 use serde::Serialize;
@@ -68,6 +68,15 @@ struct LostReport<'a> {
     /// With `confirming-replicas`: whether confirmed writes are among them.
     #[serde(skip_serializing_if = "Option::is_none")]
     confirmed: Option<ConfirmedLoss>,
+    /// The revision of the switch that lost the writes. The reports of several instances can share it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    switch: Option<Revision>,
+    /// The group has failed over again since the report, so it may have lost later writes that have no report yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    failed_over_since: bool,
+    /// The group is in a joined pool, which restores lost writes itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    joined: bool,
     /// The report only says that a restarted replica may have had more than the primary.
     #[serde(skip)]
     is_doubt_of_replica: bool,
@@ -84,6 +93,9 @@ impl<'a> LostReport<'a> {
         };
         let saved = lost.saved.as_ref();
         let node = saved.and_then(|saved| state.nodes().get(&saved.node));
+        let known = state.group_named(group);
+        // A switchover records no `from_run_id`, because it loses no writes.
+        let is_later_failover = |switch: &Switch| switch.at > lost.at && switch.from_run_id.is_some();
         Self {
             group,
             instance: lost.instance.to_string(),
@@ -101,6 +113,9 @@ impl<'a> LostReport<'a> {
             keeper: lost.kept.as_ref().map(|kept| kept.keeper.to_string()),
             keeper_file: lost.kept.as_ref().map(|kept| &*kept.file),
             confirmed: lost.confirmed,
+            switch: lost.switch,
+            failed_over_since: known.is_some_and(|known| known.switches.iter().any(is_later_failover)),
+            joined: known.is_some_and(|known| state.joined_of(&known.name).is_some()),
             is_doubt_of_replica: lost.loss.is_of_replica() && bytes_max.is_none(),
             since: lost.switch,
         }

@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use cfgserver_model::Timestamp;
 use cfgserver_model::text::count;
 use cfgserver_model::writes::CommandEffect;
-use cfgserver_redis::{CommandReader, DeletionLookup, ExpiryTracker, StreamCommand, StreamError, WriteTally};
+use cfgserver_redis::{
+    CommandReader, DeletionLookup, ExpiryTracker, StreamCommand, StreamError, WriteTally, unknown_database_guard,
+};
 use serde::Serialize;
 
 /// Maximum number of characters shown of a key or command.
@@ -28,7 +30,7 @@ pub(super) struct LostKey {
 /// Returns the keys that the saved commands modify, sorted by database and key.
 pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
     let mut found: BTreeMap<(Option<u32>, Bytes), (u64, Vec<Bytes>)> = BTreeMap::new();
-    each(commands, |command| {
+    each(commands, None, |command| {
         let CommandEffect::Write(keys) = CommandEffect::of(&command.args) else {
             return;
         };
@@ -79,24 +81,32 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// Returns the commands, minus those for keys that have expired by `now`. Replaying one of them
-/// would overwrite a newer value and then delete it.
-pub(super) fn without_expired(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
+/// Returns the commands to replay, or `None` if the database of some is unknown. `database` is that
+/// of the writes before the first `SELECT`.
+///
+/// Leaves out the commands for keys that have expired by `now`. Replaying one of them would
+/// overwrite a newer value and then delete it.
+pub(super) fn for_replay(
+    commands: &[u8],
+    database: Option<u32>,
+    now: Timestamp,
+) -> Result<Option<Vec<u8>>, StreamError> {
     let mut lives = ExpiryTracker::new(now);
-    each(commands, |command| _ = lives.observe(command))?;
+    each(commands, database, |command| _ = lives.observe(command))?;
     // All deletions here were made by clients, because other deletions are never saved.
     let answers = DeletionLookup::all_by_clients(lives.unresolved_keys());
     let (mut tally, mut living) = (WriteTally::new(lives.second_pass(answers)), Vec::new());
-    each(commands, |command| {
+    each(commands, database, |command| {
         living.extend(tally.add(command).into_iter().flatten());
     })?;
     living.extend(tally.finish().1);
-    Ok(living)
+    Ok(Some(living).filter(|living| !living.starts_with(&unknown_database_guard())))
 }
 
-/// Calls `take` on each command in the RESP stream `commands`.
-pub(super) fn each(commands: &[u8], mut take: impl FnMut(&StreamCommand)) -> Result<(), StreamError> {
-    let (mut input, mut reader) = (BytesMut::from(commands), CommandReader::new(0, None));
+/// Calls `take` on each command of a saved file, which begins in `database`.
+fn each(saved: &[u8], database: Option<u32>, mut take: impl FnMut(&StreamCommand)) -> Result<(), StreamError> {
+    let commands = saved.strip_prefix(&unknown_database_guard()[..]).unwrap_or(saved);
+    let (mut input, mut reader) = (BytesMut::from(commands), CommandReader::new(0, database));
     while let Some(command) = reader.read(&mut input)? {
         take(&command);
     }
@@ -133,15 +143,31 @@ mod playback_tests {
 
     use super::*;
 
+    fn stream(commands: &[&str]) -> Vec<u8> {
+        let mut bytes = BytesMut::new();
+        for command in commands {
+            encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
+        }
+        bytes.to_vec()
+    }
+
+    #[test]
+    fn writes_before_the_first_select_need_their_database() {
+        let writes = stream(&["SET a 1", "SELECT 0", "SET b 1"]);
+        // Files of earlier releases have no guard.
+        for saved in [[&unknown_database_guard()[..], &writes].concat(), writes.clone()] {
+            assert_eq!(for_replay(&saved, None, Timestamp(1)).unwrap(), None);
+            let expected = [stream(&["SELECT 2"]), writes.clone()].concat();
+            assert_eq!(for_replay(&saved, Some(2), Timestamp(1)).unwrap(), Some(expected));
+            let listed = lines(&keys(&saved).unwrap(), false);
+            assert_eq!(listed, "    db? a: 1 write, last SET a 1\n    db0 b: 1 write, last SET b 1\n");
+        }
+        let known = stream(&["SELECT 0", "SET b 1"]);
+        assert_eq!(for_replay(&known, Some(2), Timestamp(1)).unwrap(), Some(known));
+    }
+
     #[test]
     fn a_session_that_has_expired_since_is_not_written_again() {
-        let stream = |commands: &[&str]| {
-            let mut bytes = BytesMut::new();
-            for command in commands {
-                encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
-            }
-            bytes.to_vec()
-        };
         let saved = stream(&[
             "SELECT 2",
             "SET session 1 PXAT 5000",
@@ -150,7 +176,7 @@ mod playback_tests {
             "DEL a",
             "SET b 1 PXAT 90000",
         ]);
-        let living = |now| without_expired(&saved, Timestamp(now)).unwrap();
+        let living = |now| for_replay(&saved, None, Timestamp(now)).unwrap().unwrap();
         assert_eq!(living(1_000), saved);
         assert_eq!(living(60_000), stream(&["SELECT 2", "DEL a", "SET b 1 PXAT 90000"]));
         assert_eq!(living(200_000), stream(&["SELECT 2", "DEL a"]));

@@ -63,10 +63,13 @@ impl Fleet {
         self.done(Command::LoseWrites { group: self.group().id, lost });
     }
 
-    fn listed_instances(&self) -> Vec<String> {
+    fn listed(&self) -> Vec<serde_json::Value> {
         let Ok(Reply::Bulk(text)) = reports(&self.state, None) else { panic!("no reports") };
-        let listed: Vec<serde_json::Value> = serde_json::from_slice(&text).unwrap();
-        listed.iter().map(|report| report["instance"].as_str().unwrap().to_owned()).collect()
+        serde_json::from_slice(&text).unwrap()
+    }
+
+    fn listed_instances(&self) -> Vec<String> {
+        self.listed().iter().map(|report| report["instance"].as_str().unwrap().to_owned()).collect()
     }
 }
 
@@ -87,4 +90,14 @@ fn a_loss_is_listed_when_the_primary_is_back_at_the_address_of_an_earlier_one() 
     fleet.switch_to(1);
     fleet.doubt(2);
     assert_eq!(fleet.listed_instances(), ["10.0.0.1:3", "10.0.0.1:2"]);
+}
+
+#[test]
+fn a_report_says_that_the_group_has_failed_over_since() {
+    let mut fleet = Fleet::new();
+    fleet.switch_to(2);
+    fleet.doubt(1);
+    assert!(fleet.listed()[0]["failed-over-since"].is_null());
+    fleet.switch_to(3);
+    assert_eq!(fleet.listed()[0]["failed-over-since"], true);
 }
