@@ -118,6 +118,7 @@ pub enum ProbeEvent<'a> {
 
 /// An action for the probe's task to execute.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most turns publish a sighting, and a box would cost each an allocation")]
 pub enum ProbeAction {
     /// Connect, replacing whatever is in the slot.
     Connect {

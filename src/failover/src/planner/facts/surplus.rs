@@ -80,7 +80,7 @@ pub(crate) fn of_replaced_primary(facts: &Facts<'_>, successor: &MemberFacts<'_>
 
 /// Returns the cutoff of a replica that has stopped between its last INFO and this one of its primary.
 pub(crate) fn of_stopped_replica(replica: &MemberFacts<'_>, primary: &MemberFacts<'_>) -> Option<Cutoff> {
-    let last = KeyCount::of(&replica.info).filter(|_| replica.to_primary == Kinship::Same)?;
+    let last = KeyCount::of(&replica.info).filter(|_| replica.to_primary.is_related())?;
     Some(Cutoff::Left { keys: keys_before(&primary.info, &last), snapshot_keys: None })
 }
 

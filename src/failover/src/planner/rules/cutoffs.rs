@@ -98,7 +98,7 @@ pub(crate) fn beside_restarted_primary(
 
 /// Returns when a replica with an append-only file was stopped, if that was a moment ago and it has no cutoff yet.
 pub(crate) fn just_stopped_at(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<Instant> {
-    let has_stopped = facts.sighting(replica.address)?.refused && replica.is_in_sync();
+    let has_stopped = facts.sighting(replica.address)?.refused && replica.record.has_current_data();
     if !has_stopped || replica.info.aof == AofState::Off || replica.record.cutoff.is_some() {
         return None;
     }

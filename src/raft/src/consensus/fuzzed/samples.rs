@@ -58,6 +58,8 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
             promoted: false,
             ephemeral: false,
             files: None,
+            missed: None,
+            cutoff: None,
         };
         let group = GroupId(1);
         let (candidate, epoch) = (address(2), 1);

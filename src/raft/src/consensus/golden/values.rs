@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::{
- Cutoff, Quarantine, ReplicationPosition,    Address, AutoFailover, ClusterId, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName, HostName,
-    IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, ReconfStep, RunId, Setting,
-    Timestamp,
+    Address, AutoFailover, ClusterId, Cutoff, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName,
+    HostName, IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, Quarantine,
+    ReconfStep, ReplicationPosition, RunId, Setting, Timestamp,
 };
 use cfgserver_state::{
     AnnouncedAddress, Command, Entry, Relocation, ResetGroup, SharedSetting, SharedSettings, StateHeader, SwitchProof,
