@@ -9,7 +9,7 @@
 //! | Does it hold a whole copy, and how old is that? | [`holding`], [`missing_keys`], [`age`], [`marks`] |
 //! | Has the primary's process ended? What did the next one start with? | [`ended_process`], [`restart`] |
 //! | Has another master succeeded the primary? | [`succession`], [`remote_promotion`] |
-//! | Does it lack a write that is on a disk? Has it returned with more than its group has? | [`missed_writes`], [`surplus`] |
+//! | Does it lack a write that is on a disk? Has it returned with more than its group has? | [`missed_writes`], [`surplus`], [`kept_data`] |
 //! | Who can show that it has the confirmed writes? | [`witnesses`] |
 //! | Which writes are lost? | [`diverged_writes`], [`losses`] |
 //! | What should a member replicate from, and is that safe? | [`topology`], [`sync_source`], [`release`] |
@@ -22,6 +22,7 @@ pub(super) mod group;
 pub(super) mod history;
 pub(super) mod holding;
 pub(super) mod identity;
+pub(super) mod kept_data;
 pub(super) mod losses;
 pub(super) mod marks;
 pub(super) mod member;

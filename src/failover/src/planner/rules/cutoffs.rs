@@ -15,9 +15,9 @@ use crate::planner::case::Case;
 use crate::planner::facts::age;
 use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
+use crate::planner::facts::kept_data;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::facts::missed_writes::{lacks_write_of, left_at};
-use crate::planner::facts::surplus;
 use crate::planner::rules::restarted_primary;
 use crate::planner::rules::waiting::keeps_writes_on_disks;
 use crate::planner::state::watches::{InitialData, SuspectPrimary};
@@ -27,38 +27,31 @@ const JUST_STOPPED_MS: DurationMs = 1_000;
 
 /// Returns the cutoffs of a failover to this candidate.
 pub(crate) fn of_failover(facts: &Facts<'_>, kind: FailoverKind, candidate: Address) -> BTreeMap<Address, Cutoff> {
-    let mut cutoffs = BTreeMap::new();
-    let primary = facts.group.primary;
     let Some(successor) = facts.member(candidate).filter(|_| facts.input.fleet.has_level(CUTOFFS_LEVEL)) else {
-        return cutoffs;
+        return BTreeMap::new();
     };
+    let former = Some(facts.group.primary).filter(|primary| *primary != candidate);
+    let others = facts.group.replicas().map(|(address, _)| *address).filter(|address| *address != candidate);
+    let lost_at = age::lost_at(facts);
     let gap = age::gap(facts, successor);
-    let may_give_up_writes = match kind {
-        FailoverKind::Automatic => gap != Gap::None && !facts.input.is_taken_over(),
-        FailoverKind::Emptied => successor.record.old.is_some(),
-        FailoverKind::Operator | FailoverKind::Coordinated | FailoverKind::Exited => false,
-    };
-    let replaces_files = !matches!(kind, FailoverKind::Emptied | FailoverKind::Coordinated) && candidate != primary;
-    if may_give_up_writes && keeps_writes_on_disks(facts, successor) {
-        let lost_at = age::lost_at(facts);
-        let others = facts.group.replicas().map(|(address, _)| *address).filter(|address| *address != candidate);
-        let holders = others.filter(|address| is_awaited(facts, *address, lost_at) || has_own_files(facts, *address));
-        for holder in holders.chain(replaces_files.then_some(primary)) {
-            cutoffs.insert(holder, given_up_for(facts, successor, holder));
+    let is_unasked = keeps_writes_on_disks(facts, successor) && !facts.input.is_taken_over();
+    match kind {
+        FailoverKind::Automatic if is_unasked && gap != Gap::None => {
+            let holders = others.filter(|other| is_awaited(facts, *other, lost_at) || has_own_files(facts, *other));
+            let cutoff = kept_data::given_up_for(facts.group, successor);
+            holders.chain(former).map(|holder| (holder, cutoff)).collect()
         }
-    } else if replaces_files && gap <= Gap::Idle {
-        cutoffs.insert(primary, surplus::of_replaced_primary(facts, successor));
+        FailoverKind::Automatic | FailoverKind::Operator | FailoverKind::Exited if gap <= Gap::Idle => {
+            former.map(|former| (former, kept_data::of_replaced_primary(facts, successor))).into_iter().collect()
+        }
+        // A replica that returns is still compared with the successor, but an append-only file shows no position for that.
+        FailoverKind::Emptied if is_unasked => {
+            let has_more =
+                |other: &Address| is_awaited(facts, *other, lost_at) && lacks_write_of(facts, successor, *other);
+            others.filter(has_more).map(|holder| (holder, Cutoff::GivenUp { keys: 0, offset: None })).collect()
+        }
+        _ => BTreeMap::new(),
     }
-    cutoffs
-}
-
-fn given_up_for(facts: &Facts<'_>, successor: &MemberFacts<'_>, holder: Address) -> Cutoff {
-    let has_aof = facts.member(holder).is_some_and(|holder| holder.info.aof != AofState::Off);
-    // The file shows no position when it is loaded, but is already known to have more.
-    if has_aof && !facts.is_connected(holder) && lacks_write_of(facts, successor, holder) {
-        return Cutoff::GivenUp { keys: 0, offset: None };
-    }
-    surplus::given_up_for(facts.group, successor)
 }
 
 /// Whether a replica had the group's data when the primary was lost, and has not shown it since.
@@ -71,12 +64,8 @@ fn has_own_files(facts: &Facts<'_>, address: Address) -> bool {
     facts.is_connected(address) && facts.member(address).is_some_and(MemberFacts::is_from_files)
 }
 
-/// Returns the cutoff of a replica, when a primary that may have restarted with less data is recorded as it is.
-pub(crate) fn beside_restarted_primary(
-    facts: &Facts<'_>,
-    suspect: &SuspectPrimary,
-    address: Address,
-) -> Option<Cutoff> {
+/// Returns the cutoff of a replica, when the comparison with a primary that may have less data ends.
+pub(crate) fn beside_suspect_primary(facts: &Facts<'_>, suspect: &SuspectPrimary, address: Address) -> Option<Cutoff> {
     let primary = facts.primary().filter(|primary| keeps_writes_on_disks(facts, primary))?;
     if has_own_files(facts, address) {
         // The replica was compared in time. Snapshots always differ a little, so only its keys can hold it.
@@ -91,6 +80,10 @@ pub(crate) fn beside_restarted_primary(
         InitialData::Until(offset) => Some(Cutoff::GivenUp { keys: primary.info.keys, offset: Some(offset) }),
         InitialData::AtMost(keys) | InitialData::LastingAtMost(keys) if primary.record.non_empty => {
             Some(Cutoff::GivenUp { keys, offset: None })
+        }
+        // The primary was promoted with old data, in place of one that had restarted with even less.
+        InitialData::Unknown if !suspect.is_restarted => {
+            Some(Cutoff::GivenUp { keys: primary.info.keys, offset: None })
         }
         InitialData::AtMost(_) | InitialData::LastingAtMost(_) | InitialData::Unknown => None,
     }
@@ -111,5 +104,5 @@ pub(crate) fn of_stopped_replica(facts: &Facts<'_>, address: Address) -> Option<
     if primary.read_at < just_stopped_at(facts, replica)? {
         return None;
     }
-    surplus::of_stopped_replica(replica, primary)
+    kept_data::of_stopped_replica(replica, primary)
 }

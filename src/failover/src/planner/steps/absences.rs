@@ -43,11 +43,12 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
 }
 
 fn new_cutoff(facts: &Facts<'_>, changes: &BTreeMap<Address, Member>, address: Address) -> Option<Cutoff> {
-    let Some(suspect) = facts.state.suspect_primary.as_ref().filter(|suspect| suspect.is_restarted) else {
+    let Some(suspect) = &facts.state.suspect_primary else {
         return cutoffs::of_stopped_replica(facts, address);
     };
-    let stays = changes.get(&facts.group.primary)?.run_id.as_ref() == Some(&suspect.run_id);
-    cutoffs::beside_restarted_primary(facts, suspect, address).filter(|_| stays)
+    let primary = changes.get(&facts.group.primary)?;
+    let stays = primary.run_id.as_ref() == Some(&suspect.run_id) && primary.old.is_none();
+    cutoffs::beside_suspect_primary(facts, suspect, address).filter(|_| stays)
 }
 
 /// Reads the primary when a replica stops, and then often while no replica is in sync. The usual interval would hide the writes of the

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, EventKind, FailoverAbortReason, InstanceRef, StaleReason};
+use cfgserver_model::{Address, Cutoff, EventKind, FailoverAbortReason, InstanceRef, StaleReason};
 use cfgserver_state::Command;
 
 /// Names of instances in place of their addresses.
@@ -39,6 +39,11 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
                 }
                 if member.missed.is_some() {
                     text.push_str(" missed a write");
+                }
+                match member.cutoff {
+                    Some(Cutoff::Left { keys, .. }) => text.push_str(&format!(" left with {keys} keys")),
+                    Some(Cutoff::GivenUp { keys, .. }) => text.push_str(&format!(" given up for {keys} keys")),
+                    None => {}
                 }
                 if let Some(why) = &member.quarantine {
                     text.push_str(&format!(" quarantined ({})", renamed(names, why)));
