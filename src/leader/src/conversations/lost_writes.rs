@@ -60,7 +60,7 @@ impl PendingResync<'_> {
         if self.is_new() || !is_kept {
             // No loss is recorded here, but the pause keeps clients from writing between the
             // fence's check and the order.
-            let may_pause = info.role == Role::Primary && info.release.supports_write_pause();
+            let may_pause = info.role == Role::Primary && info.accepts_write_pause();
             let is_held = may_pause && self.hold(connection).await.is_ok();
             return match is_held {
                 true => (WritePause::Paused, None),
@@ -102,11 +102,12 @@ impl PendingResync<'_> {
         let has_only_copies = has_lost_nothing
             || streamed.is_some_and(|replid| is_passed_on(self.group, &replid))
             || info.keys == 0 && !is_first_return;
-        let held = match info.release.supports_write_pause() {
+        let held = match info.accepts_write_pause() {
             true => self.hold(connection).await.map_err(|error| {
                 let refused = "it does not hold its writes back";
                 format!("{refused}: {error}")
             }),
+            false if info.loading => Err("it was loading its data".to_owned()),
             false => Err("Redis before 6.2 cannot hold its writes back".to_owned()),
         };
         let writes = if held.is_ok() { WritePause::Paused } else { WritePause::NotPaused };

@@ -79,6 +79,11 @@ impl ServerRelease {
         self.product == Product::Valkey || self.numbers().unwrap_or_default() >= (6, 2)
     }
 
+    /// Whether the process aborts if it replays an `XCLAIM` of its append-only file while writes are paused. Each `XREADGROUP` leaves one.
+    pub(crate) fn crashes_in_paused_replay(&self) -> bool {
+        !self.is_at_least((7, 0), (0, 0))
+    }
+
     /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7.
     pub fn applies_minimum_to_scripts(&self) -> bool {
         let patch = self.version().split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok());

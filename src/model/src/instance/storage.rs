@@ -76,7 +76,7 @@ pub enum AofState {
     Off,
     /// The process found no file at startup, and has not rewritten it since (`aof_base_size:0`).
     Created,
-    /// The process loaded or rewrote the file.
+    /// The process is loading, or has loaded or rewritten the file.
     InUse,
 }
 
@@ -91,6 +91,12 @@ impl InstanceInfo {
     pub fn is_blank(&self) -> bool {
         let shows_loaded = matches!(self.loaded, LoadedKeys::Snapshot(_)) || self.aof != AofState::Off;
         !shows_loaded && self.keys == 0 && self.unsaved_changes == 0
+    }
+
+    /// Whether `CLIENT PAUSE WRITE` may be sent to the process now. Every pause has to ask this.
+    pub fn accepts_write_pause(&self) -> bool {
+        let may_replay = self.loading && self.aof != AofState::Off;
+        self.release.supports_write_pause() && !(may_replay && self.release.crashes_in_paused_replay())
     }
 
     /// Whether any key has no expiry.

@@ -223,14 +223,17 @@ impl RawInfoFields {
         let replid2 = self.replid2;
         // A KeyDB active replica has its own replication id, which does not show whose data it has.
         let replid = self.replid.filter(|_| !self.takes_writes);
+        // While Redis replays its append-only file it shows `aof_enabled:0`. Only the sizes of the file give the setting away.
+        let loads_with_log = self.loading && self.aof_base_size.is_some();
         let loaded = match (self.keys_loaded, self.unsaved_changes) {
-            _ if self.has_log != Some(false) => LoadedKeys::Unknown,
+            _ if self.has_log != Some(false) || loads_with_log => LoadedKeys::Unknown,
             // Keys that expired during loading were in the snapshot too.
             (Some(keys), _) => LoadedKeys::Snapshot(keys.saturating_add(self.keys_expired)),
             (None, Some(changes)) => LoadedKeys::AtLeast(self.keys.saturating_sub(changes)),
             (None, None) => LoadedKeys::Unknown,
         };
         let aof = match (self.has_log, self.aof_base_size, self.keys_loaded) {
+            _ if loads_with_log => AofState::InUse,
             // If keys were loaded from a snapshot, the AOF was enabled at runtime and is not a new, empty one.
             (Some(true), Some(0), None | Some(0)) => AofState::Created,
             (Some(true), ..) => AofState::InUse,

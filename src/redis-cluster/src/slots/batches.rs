@@ -169,8 +169,8 @@ fn hold_writes(
         let answers = node.report()?;
         // Pause only if the source seems dead: a pause also blocks replication from a live primary.
         let is_cut_off = !answers.instance_info.primary_link_up || answers.view.line(dead)?.failing != FailureFlag::No;
-        let release = &answers.instance_info.release;
-        let needs_it = release.supports_write_pause() && !release.replicates_open_slots();
+        let info = &answers.instance_info;
+        let needs_it = info.accepts_write_pause() && !info.release.replicates_open_slots();
         ((is_cut_off || may_be_replaced) && needs_it)
             .then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
     });

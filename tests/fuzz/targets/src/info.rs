@@ -243,9 +243,14 @@ fn replication(lines: &Lines) -> ReplicationCounts {
     }
 }
 
+fn loads_with_log(lines: &Lines) -> bool {
+    lines.is("loading", "1") && lines.last(&["aof_base_size"]).is_some_and(|size| size.parse::<u64>().is_ok())
+}
+
 fn aof(lines: &Lines) -> AofState {
     let base_size = lines.last(&["aof_base_size"]).and_then(|size| size.parse::<u64>().ok());
     match lines.is("aof_enabled", "1") {
+        _ if loads_with_log(lines) => AofState::InUse,
         true if base_size == Some(0) && lines.number("rdb_last_load_keys_loaded") == 0 => AofState::Created,
         true => AofState::InUse,
         false => AofState::Off,
@@ -253,7 +258,7 @@ fn aof(lines: &Lines) -> AofState {
 }
 
 fn loaded(lines: &Lines, keys: u64) -> LoadedKeys {
-    if !lines.is("aof_enabled", "0") {
+    if !lines.is("aof_enabled", "0") || loads_with_log(lines) {
         return LoadedKeys::Unknown;
     }
     let shown = |key: &str| lines.last(&[key]).and_then(|value| value.parse::<u64>().ok());

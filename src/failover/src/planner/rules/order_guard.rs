@@ -63,16 +63,14 @@ pub fn is_order_still_valid(
             });
             is_as_recorded || defects::is_on(Mutation::CarelessRepair)
         }
+        Order::Pause { .. } | Order::Yield { .. } | Order::BlockWrites { .. } => read.info.accepts_write_pause(),
         Order::Hold
-        | Order::Pause { .. }
         | Order::Unpause
         | Order::StepDown { .. }
-        | Order::Yield { .. }
         | Order::TakeBack
         | Order::Disconnect
         | Order::Require { .. }
         | Order::CloseClients
-        | Order::BlockWrites { .. }
         | Order::SaveFence(_) => true,
     }
 }
@@ -222,8 +220,8 @@ pub(crate) fn broken_rule(
 mod tests {
     use std::sync::Arc;
 
-    use cfgserver_model::AutoFailover;
     use cfgserver_model::testing::{ADDRESSES, group, healthy_info, member};
+    use cfgserver_model::{AofState, AutoFailover, ServerRelease};
 
     use super::*;
 
@@ -303,6 +301,19 @@ mod tests {
         let mut aborted = open;
         aborted.failover = None;
         assert!(!is_allowed(&aborted, ADDRESSES[1], "b", &Order::Promote));
+    }
+
+    #[test]
+    fn no_pause_is_written_to_a_process_that_it_would_crash() {
+        let open = promoting(ADDRESSES[1], "b");
+        for (address, order) in [(ADDRESSES[0], Order::Pause { ms: 1 }), (ADDRESSES[2], Order::BlockWrites { ms: 1 })] {
+            for (version, is_valid) in [("6.2.14", false), ("7.0.15", true)] {
+                let mut info = healthy_info("restarted", Role::Primary);
+                (info.release, info.loading, info.aof) = (ServerRelease::redis(version), true, AofState::InUse);
+                let found = is_order_still_valid(&open, &BTreeMap::new(), address, check(&info), &info.run_id, &order);
+                assert_eq!(found, is_valid, "{order} on {version}");
+            }
+        }
     }
 
     #[test]

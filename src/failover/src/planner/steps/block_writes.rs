@@ -46,7 +46,7 @@ fn is_replaced_master(builder: &PlanBuilder<'_>, member: &MemberFacts<'_>) -> bo
     let (group, info) = (builder.group, &*member.info);
     let is_primary = member.address == group.primary || is_primary_itself(group, &info.run_id);
     let is_former = was_primary(group, member.address) && !is_primary && !is_candidate(builder, member.address);
-    is_former && info.role == Role::Primary && member.is_trusted() && info.release.supports_write_pause()
+    is_former && info.role == Role::Primary && member.is_trusted() && info.accepts_write_pause()
 }
 
 fn is_candidate(builder: &PlanBuilder<'_>, address: Address) -> bool {

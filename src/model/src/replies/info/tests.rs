@@ -95,6 +95,23 @@ fn the_base_size_shows_whether_an_append_only_file_was_loaded() {
 }
 
 #[test]
+fn a_release_before_7_accepts_no_pause_while_it_replays_an_append_only_file() {
+    let replays = "loading:1\naof_enabled:0\naof_base_size:0";
+    for (release, state, accepts) in [
+        ("redis_version:6.2.14", replays, false),
+        ("redis_version:6.3.4", replays, false),
+        ("redis_version:6.2.14", "loading:1\naof_enabled:0", true),
+        ("redis_version:6.2.14", "loading:0\naof_enabled:1\naof_base_size:0", true),
+        ("redis_version:6.0.20", "loading:0", false),
+        ("redis_version:7.0.15", replays, true),
+        ("valkey_version:8.0.1", replays, true),
+    ] {
+        let info = parse_info(format!("run_id:a\nrole:master\n{release}\n{state}\n").as_bytes()).unwrap();
+        assert_eq!(info.accepts_write_pause(), accepts, "{release} {state}");
+    }
+}
+
+#[test]
 fn a_link_that_was_never_up_has_no_age() {
     let facts = info("role:slave\nmaster_link_status:down\nmaster_link_down_since_seconds:-1\n");
     assert_eq!(facts.primary_link_down_ms, None);

@@ -114,7 +114,7 @@ fn may_reach_old_primary(builder: &PlanBuilder<'_>, failover: &Failover, attempt
 pub(crate) enum WritePauseStatus {
     /// There is nothing to pause: the primary is gone or not a master.
     NoPrimary,
-    /// The primary has no CLIENT PAUSE WRITE, or refused it.
+    /// The primary does not accept CLIENT PAUSE WRITE, or refused it.
     Unsupported,
     Pending,
     /// Paused by an order that was sent at this time.
@@ -134,16 +134,16 @@ pub(crate) fn pause(
     let is_pause = |order: &Order| matches!(order, Order::Pause { .. });
     let last = builder.last_order(primary, attempt.entered_at, is_pause);
     let info = match builder.link(primary, run_id) {
-        OrderLinkStatus::Ready { info, facts_at, reading } if info.role == Role::Replica => {
-            if facts_at >= attempt.entered_at {
-                return WritePauseStatus::NoPrimary;
-            }
-            // That INFO predates this stage, and the instance may have been promoted since.
+        OrderLinkStatus::Ready { info, facts_at, reading }
+            if facts_at < attempt.entered_at && (info.role == Role::Replica || info.loading) =>
+        {
+            // That INFO predates this stage, and the instance may have been promoted or have finished loading since.
             if !reading {
                 builder.act(Action::ReadInfo(primary));
             }
             return WritePauseStatus::Pending;
         }
+        OrderLinkStatus::Ready { info, .. } if info.role == Role::Replica => return WritePauseStatus::NoPrimary,
         OrderLinkStatus::Ready { info, .. } => info,
         OrderLinkStatus::Refused | OrderLinkStatus::OtherProcess => return WritePauseStatus::NoPrimary,
         // A pause outlives the connection that ordered it.
@@ -156,7 +156,7 @@ pub(crate) fn pause(
             };
         }
     };
-    if !info.release.supports_write_pause() {
+    if !info.accepts_write_pause() {
         return WritePauseStatus::Unsupported;
     }
     match last {
