@@ -27,7 +27,7 @@ pub(crate) async fn start_without(
     role: &Role,
 ) -> anyhow::Result<Option<RedisExit>> {
     let redis = &supervision.config.redis;
-    if data_files(redis).is_empty() {
+    if redis.data_files().is_empty() {
         return Ok(None);
     }
     if let Err(reason) = check_primary(supervision, role).await {
@@ -90,13 +90,6 @@ async fn check_primary(supervision: &Supervision<'_, '_>, role: &Role) -> anyhow
     Ok(())
 }
 
-/// Returns the files that Redis may load. It loads a snapshot even if it saves none.
-fn data_files(redis: &RedisCommand) -> Vec<PathBuf> {
-    let mut files = redis.append_only_files();
-    files.extend(Some(redis.snapshot()).filter(|snapshot| snapshot.exists()));
-    files
-}
-
 struct FilesAside {
     folder: PathBuf,
     /// Each file's original path, and its path in `folder`.
@@ -112,7 +105,7 @@ impl FilesAside {
             None => redis.dir().join(format!("{FOLDER_PREFIX}{}", now.0)),
         };
         let mut moves = Vec::new();
-        for file in data_files(redis) {
+        for file in redis.data_files() {
             let kept = folder.join(file.strip_prefix(redis.dir()).map_err(io::Error::other)?);
             moves.push((file, kept));
         }
@@ -136,7 +129,7 @@ impl FilesAside {
 
     /// Replaces the files that a failed start has created.
     fn restore(&self, redis: &RedisCommand) -> io::Result<()> {
-        data_files(redis).iter().try_for_each(fs::remove_file)?;
+        redis.data_files().iter().try_for_each(fs::remove_file)?;
         self.move_back()
     }
 

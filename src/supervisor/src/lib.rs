@@ -9,7 +9,8 @@
 //! handover   moves the primary away: before SIGTERM, and after a crash
 //! ```
 //!
-//! `supervision` runs these for one process, and `damaged_files` starts a second one if a replica cannot load its data.
+//! `supervision` runs these for one process, and `damaged_files` starts a second one if a replica cannot load its data. `kept_files` saves
+//! the data of a new replica from its first resync.
 //!
 //! The leader decides the roles, with three exceptions: this crate chooses the primary of a group that the nodes do not have, attaches a
 //! replica that they do not know, and finds its role alone if they lack or deny `CFG START`. It keeps no state of its own.
@@ -21,6 +22,7 @@ mod handover;
 mod health;
 mod instance;
 mod isolation;
+mod kept_files;
 mod monitor;
 mod nodes;
 mod password;

@@ -2,8 +2,9 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, ensure};
 use cfgserver_io::secret::Secret;
@@ -33,6 +34,13 @@ impl RedisCommand {
         files.filter(|file| self.is_on("appendonly") && file.exists()).collect()
     }
 
+    /// Returns the files that Redis may load, and that a full resync replaces. It loads a snapshot even if it saves none.
+    pub(crate) fn data_files(&self) -> Vec<PathBuf> {
+        let mut files = self.append_only_files();
+        files.extend(Some(self.snapshot()).filter(|snapshot| snapshot.exists()));
+        files
+    }
+
     /// Returns the age of the newest file that Redis will load; `None` if it will start empty.
     pub(crate) fn saved_ms(&self) -> Option<DurationMs> {
         let mut files = self.append_only_files();
@@ -53,38 +61,17 @@ impl RedisCommand {
             return Ok(None);
         }
         let copy = || {
-            let (mut source, draft) = (File::open(&snapshot)?, target.with_extension("draft"));
-            let mut out = File::create(&draft)?;
-            io::copy(&mut source, &mut out)?;
-            out.set_modified(source.metadata()?.modified()?)?;
-            out.sync_all()?;
+            let draft = target.with_extension("draft");
+            copy_with_stamp(&snapshot, &draft)?;
             fs::rename(draft, &target)
         };
         copy().with_context(|| format!("cannot copy {} to {}", snapshot.display(), target.display()))?;
         Ok(Some(snapshot))
     }
 
-    /// Gives a snapshot that a resync would overwrite a second name, and returns that. Does nothing if Redis has run here as a replica or
-    /// with an append-only file, because then no operator has put the snapshot here. Blocks.
-    pub(crate) fn keep_snapshot(&self) -> anyhow::Result<Option<PathBuf>> {
-        let snapshot = self.snapshot();
-        let mut kept = snapshot.clone();
-        kept.as_mut_os_string().push(".kept");
-        let is_foreign = self.source.is_none() && self.append_only_files().is_empty() && self.saved_ms().is_some();
-        if !is_foreign || kept.exists() {
-            return Ok(None);
-        }
-        // Redis replaces a snapshot by renaming, so a link keeps the content.
-        fs::hard_link(&snapshot, &kept)
-            .or_else(|_| fs::copy(&snapshot, &kept).map(drop))
-            .with_context(|| format!("cannot keep {} as {}", snapshot.display(), kept.display()))?;
-        Ok(Some(kept))
-    }
-
     /// Removes the append-only files if they are only the copy of the snapshot. After a damaged snapshot, Redis would otherwise ignore a
     /// good one in its place. Blocks.
     pub(crate) fn discard_snapshot_copy(&self) -> io::Result<()> {
-        let stamp = |file: &Path| fs::metadata(file).and_then(|file| Ok((file.len(), file.modified()?)));
         let (files, Ok(original)) = (self.append_only_files(), stamp(&self.snapshot())) else {
             return Ok(());
         };
@@ -140,6 +127,23 @@ impl RedisCommand {
         edited.with_context(|| format!("cannot replace the former password in {}", file.display()))?;
         Self::read(self.words)
     }
+}
+
+/// Returns the size of a file and the time of its last change, by which a copy is recognised.
+pub(crate) fn stamp(file: &Path) -> io::Result<(u64, SystemTime)> {
+    let metadata = fs::metadata(file)?;
+    Ok((metadata.len(), metadata.modified()?))
+}
+
+/// Copies a file with its [`stamp`], and syncs the copy.
+pub(crate) fn copy_with_stamp(from: &Path, to: &Path) -> io::Result<()> {
+    let mut source = File::open(from)?;
+    // Show the data to nobody who cannot read the original. Redis must be able to append to the copy of a read-only snapshot.
+    let mode = source.metadata()?.permissions().mode() | 0o600;
+    let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(to)?;
+    io::copy(&mut source, &mut out)?;
+    out.set_modified(source.metadata()?.modified()?)?;
+    out.sync_all()
 }
 
 fn is_default_user(line: &str) -> bool {

@@ -14,7 +14,7 @@ use crate::group::{Group, Member, identify};
 use crate::health::Health;
 use crate::instance::{Instance, is_auth_error};
 use crate::nodes::{Nodes, may_need_supervision};
-use crate::{LOG, RunConfig, sleep_ms};
+use crate::{LOG, RunConfig, kept_files, sleep_ms};
 
 const RETRY_MS: DurationMs = 200;
 /// A longer wait is more than the election of a leader, and may need a person.
@@ -105,10 +105,15 @@ impl Startup<'_, '_> {
         };
         if !matches!(role, Role::Primary { .. }) && !group.members().any(|member| member.is(&me)) {
             let files = self.config.redis.clone();
-            if let Some(kept) = tokio::task::spawn_blocking(move || files.keep_snapshot()).await?? {
+            let kept = tokio::task::spawn_blocking(move || kept_files::keep(&files)).await?;
+            let kept =
+                kept.context("cannot keep the data files of this new replica, which a resync would overwrite")?;
+            if !kept.is_empty() {
                 warn!(
-                    target: LOG, kept = %kept.display(),
-                    "this new replica has a snapshot, which the primary's data will replace: restore the kept file on the primary, or delete it"
+                    target: LOG, ?kept,
+                    "kept the data files of this new replica, because the primary's data will replace them. To read them, copy them to an \
+                     empty folder under their former names, and start a separate Redis there with the same appendonly setting. If you do \
+                     not need them, delete them"
                 );
             }
         }

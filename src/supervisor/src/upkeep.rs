@@ -13,7 +13,7 @@ use crate::health::Health;
 use crate::instance::{Instance, is_auth_error, is_silence};
 use crate::monitor::POLL_MS;
 use crate::password::{as_word, grant};
-use crate::{LOG, RunConfig, damaged_files, sleep_ms};
+use crate::{LOG, RunConfig, damaged_files, kept_files, sleep_ms};
 
 /// How long Redis may be silent before `/live` fails. A restart would not help a command that is only slow.
 const SILENT_MS_MAX: DurationMs = 60_000;
@@ -74,6 +74,7 @@ impl<'a> Upkeep<'a> {
                     }
                     if info.primary_link_up && !std::mem::replace(&mut self.has_synced, true) {
                         damaged_files::note_resync(&self.config.redis);
+                        kept_files::note_resync(&self.config.redis);
                     }
                 }
                 Err(fault) if is_silence(&fault) => {}

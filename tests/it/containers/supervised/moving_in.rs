@@ -88,3 +88,23 @@ fn a_snapshot_on_a_new_replica_is_kept_although_the_primary_has_keys() {
     assert_eq!(fs::read(pods.folder(new).join("dump.rdb.kept")).unwrap(), backup);
     assert!(pods.log(new).contains("dump.rdb.kept"));
 }
+
+#[test]
+fn the_append_only_files_of_a_new_replica_are_kept_once() {
+    let Some(mut pods) = Pods::running(1) else { return };
+    let new = pods.add();
+    pods.publish_names();
+    let write = "*3\r\n$3\r\nSET\r\n$4\r\nonly\r\n$4\r\nhere\r\n";
+    fs::write(pods.folder(new).join("appendonly.aof"), write).unwrap();
+    pods.start(new);
+    pods.wait_ready();
+    assert!(pods.log(new).contains("appendonly.aof.kept"));
+    pods.wait_until_stoppable(new);
+    pods.stop(new);
+    pods.start(new);
+    pods.wait_ready();
+    assert_eq!(pods.direct(new).call(&["EXISTS", "only"]), Value::Integer(0));
+    let names = fs::read_dir(pods.folder(new)).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    assert_eq!(names.filter(|name| name.contains(".kept")).collect::<Vec<_>>(), ["appendonly.aof.kept"]);
+    assert_eq!(fs::read_to_string(pods.folder(new).join("appendonly.aof.kept")).unwrap(), write);
+}
