@@ -91,7 +91,7 @@ pub use instance::missing_keys::{MissingKeys, ORDINARY_PART, has_dropped_keys};
 pub use instance::permission::{InstanceAccess, RequiredCommand};
 pub use instance::replication_trend::{FullSyncRequest, ReplicationCounts, ReplicationTrend, Unlinked};
 pub use instance::server_release::{AtomicMigrationProtocol, ServerRelease};
-pub use instance::setup::{InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
+pub use instance::setup::{FullSyncSettings, InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
 pub use instance::sighting::{
     Capacity, FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
     Sighting, Verdict, VoteKey,

@@ -229,6 +229,7 @@ impl Board {
     /// Replaces the sighting of an instance. [`SightingChange::Significant`] marks the group dirty.
     pub fn put_sighting(&self, group: GroupId, address: Address, mut sighting: Sighting, change: SightingChange) {
         sighting.denies_config = self.denies_config(group, address);
+        sighting.delays_full_sync = self.delays_full_sync(group, address);
         let judged = judgement(&sighting);
         let before = lock(&self.sightings).insert((group, address), sighting);
         if before.as_ref().map(judgement) != Some(judged) {
@@ -271,10 +272,16 @@ impl Board {
         lock(&self.receptions).denies_config(group, address)
     }
 
+    fn delays_full_sync(&self, group: GroupId, address: Address) -> bool {
+        self.state().group(group).is_some_and(|group| lock(&self.receptions).delays_full_sync(group, address))
+    }
+
     fn permissions_changed(&self, group: GroupId, address: Address) {
         let denies_config = self.denies_config(group, address);
+        let delays_full_sync = self.delays_full_sync(group, address);
         if let Some(sighting) = lock(&self.sightings).get_mut(&(group, address)) {
             sighting.denies_config = denies_config;
+            sighting.delays_full_sync = delays_full_sync;
         }
         self.lists.invalidate();
         self.mark_dirty(group);

@@ -182,7 +182,8 @@ impl GroupStatus {
         // Only the primary's quarantine needs a warning: a replica's is shown as the reason in its row.
         let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
         let of_primary = quarantine.map(|why| format!("the primary is quarantined and is not reconfigured: {why}"));
-        let mut differences = successors::compare(sources.state, group, &seen, &disputes::setups(sources, group));
+        let setups = disputes::setups(sources, group);
+        let mut differences = successors::compare(sources.state, group, &seen, &setups);
         differences.retain(|difference| difference.harm.is_none());
         let unneeded_replica = match unknown_replica(sources, group, &seen) {
             Some(text) if selection.chosen.is_some() => Some(format!("the group {text}")),
@@ -211,7 +212,7 @@ impl GroupStatus {
                         .map(|entry| format!("outside-addresses names {entry}, which is no member")),
                 )
                 .chain(confirmed_writes::notes(sources, group, &seen))
-                .chain(SetupFault::describe_all(&group.name, &SetupFault::of_trade_offs(group, &seen)))
+                .chain(SetupFault::describe_all(&group.name, &SetupFault::of_trade_offs(group, &seen, &setups)))
                 .collect(),
             hides_users: sources.sightings.hides_users(group),
             servers: servers.collect(),

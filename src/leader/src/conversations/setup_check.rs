@@ -49,7 +49,7 @@ pub async fn check_setup(
     }
     let failed: Vec<Option<(Address, SetupFault)>> = all(trials).await;
     faults.extend(failed.into_iter().flatten());
-    faults.extend(SetupFault::of_trade_offs(&group, &seen));
+    faults.extend(SetupFault::of_trade_offs(&group, &seen, &setups));
     let hidden = setups.iter().filter(|(_, setup)| setup.login.is_none());
     faults.extend(hidden.map(|(address, _)| (*address, SetupFault::LoginUnchecked)));
     let mut sentences = SetupFault::describe_all(name, &faults);

@@ -10,7 +10,7 @@ use crate::access::PasswordHash;
 use crate::replies::{ConnectionRefusal, is_temporary_error, setting_value};
 use crate::resp::Reply;
 use crate::text::shell;
-use crate::{Address, Group, GroupName, InstanceUsers, ServerRelease, Sighting};
+use crate::{Address, AofState, Group, GroupName, InstanceUsers, ServerRelease, Sighting};
 
 /// The last known setup of each member of a group.
 pub type InstanceSetups = BTreeMap<Address, Arc<InstanceSetup>>;
@@ -42,6 +42,40 @@ pub struct InstanceSetup {
     pub demands_certificates: Option<bool>,
     /// `replica-announce-ip` is known to be empty. `cfgserver run` always sets it.
     pub announces_nothing: bool,
+    /// `None` if the settings are unknown.
+    pub full_sync: Option<FullSyncSettings>,
+}
+
+/// The settings that decide how soon an instance starts to send its data to a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FullSyncSettings {
+    /// `repl-diskless-sync`.
+    is_diskless: bool,
+    /// `repl-diskless-sync-delay`.
+    delay_s: u64,
+    /// `repl-diskless-sync-max-replicas`: the delay ends once so many replicas wait. 0 is no limit.
+    max_replicas: usize,
+}
+
+impl FullSyncSettings {
+    /// Redis counts the delay in whole seconds of its clock, so a delay of 1 may be over at once.
+    const DELAY_S_MIN: u64 = 2;
+
+    /// Returns the lines of `redis.conf` that an instance of `group` lacks to delay a full resync.
+    fn missing_for_delay(self, group: &Group) -> Vec<&'static str> {
+        let replicas = group.replicas().count() + usize::from(group.keeper.is_some());
+        let mut lines = Vec::new();
+        if !self.is_diskless {
+            lines.push("repl-diskless-sync yes");
+        }
+        if self.delay_s < Self::DELAY_S_MIN {
+            lines.push("repl-diskless-sync-delay 5");
+        }
+        if (1..=replicas).contains(&self.max_replicas) {
+            lines.push("repl-diskless-sync-max-replicas 0");
+        }
+        lines
+    }
 }
 
 /// `masteruser` and `masterauth`.
@@ -86,13 +120,15 @@ pub enum SetupFault {
     /// The nodes may not send `CONFIG REWRITE`.
     RewriteDenied,
     NoPersistence,
+    /// A full resync from the instance starts at once, for lack of these lines of `redis.conf`.
+    NoFullSyncDelay(Vec<&'static str>),
     /// `masterauth` cannot be read, or the instance logs in by certificate.
     LoginUnchecked,
 }
 
 impl InstanceSetup {
     /// The settings whose replies to `CONFIG GET` [`Self::read`] parses.
-    pub const NAMES: [&'static str; 11] = [
+    pub const NAMES: [&'static str; 14] = [
         "requirepass",
         "masteruser",
         "masterauth",
@@ -104,6 +140,9 @@ impl InstanceSetup {
         "tls-replication",
         "tls-auth-clients",
         "slave-announce-ip",
+        "repl-diskless-sync",
+        "repl-diskless-sync-delay",
+        "repl-diskless-sync-max-replicas",
     ];
 
     /// Parses the replies for [`Self::NAMES`]. `users` is the result of `ACL LIST`.
@@ -111,6 +150,12 @@ impl InstanceSetup {
         let value = |place: usize| replies.get(place).and_then(setting_value);
         let [password, replica_user, replica_password, certificate_field, buffers] = [0, 1, 2, 3, 4].map(value);
         let [databases, min_replicas, tls_port, tls_replication, tls_auth_clients] = [5, 6, 7, 8, 9].map(value);
+        let [diskless, delay, max_replicas] = [11, 12, 13].map(value);
+        let full_sync = diskless.zip(delay).map(|(diskless, delay)| FullSyncSettings {
+            is_diskless: diskless == "yes",
+            delay_s: delay.parse().unwrap_or_default(),
+            max_replicas: max_replicas.and_then(|number| number.parse().ok()).unwrap_or_default(),
+        });
         // Before Redis 6 there is no `masteruser`, and `requirepass` is the only login.
         let only_password = password.filter(|_| replica_user.is_none());
         let logs_in_by_certificate = certificate_field.is_some_and(|field| field != "off");
@@ -130,7 +175,13 @@ impl InstanceSetup {
             replicates_by_tls: tls_replication.map(|value| value == "yes"),
             demands_certificates: tls_auth_clients.map(|value| value == "yes"),
             announces_nothing: value(10) == Some(""),
+            full_sync,
         }
+    }
+
+    /// Whether a full resync from this instance is known to start only after a delay of seconds.
+    pub fn delays_full_sync(&self, group: &Group) -> bool {
+        self.full_sync.is_some_and(|settings| settings.missing_for_delay(group).is_empty())
     }
 
     /// Returns the users of a group's primary whose clients could not log in at each successor, if there are any.
@@ -267,8 +318,24 @@ impl SetupFault {
         (!is_temporary_error(&error)).then_some(Self::UnwritableConfigFile(error))
     }
 
+    /// Returns the fault of a member that, as the primary, could restart with less data and overwrite its replicas before a leader is elected.
+    fn of_full_sync(group: &Group, address: Address, setups: &InstanceSetups) -> Option<Self> {
+        let may_be_primary = address == group.primary || group.successors().any(|successor| successor == address);
+        // Such an instance serves no replica after a restart until the leader has decided.
+        let awaits_leader = group.manages_minimum() || group.is_under_run(address, setups);
+        if !may_be_primary || awaits_leader || group.replicas().next().is_none() {
+            return None;
+        }
+        let missing = setups.get(&address)?.full_sync?.missing_for_delay(group);
+        (!missing.is_empty()).then_some(Self::NoFullSyncDelay(missing))
+    }
+
     /// Returns the risks that may be intended: a restart costs a member its role or its data.
-    pub fn of_trade_offs(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<(Address, Self)> {
+    pub fn of_trade_offs(
+        group: &Group,
+        seen: &BTreeMap<Address, Sighting>,
+        setups: &InstanceSetups,
+    ) -> Vec<(Address, Self)> {
         let mut faults = Vec::new();
         for (address, sighting) in seen {
             let Some(info) = &sighting.last_info else { continue };
@@ -278,6 +345,10 @@ impl SetupFault {
             }
             if sighting.is_ephemeral() == Some(true) {
                 faults.push((*address, Self::NoPersistence));
+            }
+            // A primary that restarts from an append-only file stays the primary, however long its replicas wait.
+            if info.aof == AofState::Off {
+                faults.extend(Self::of_full_sync(group, *address, setups).map(|fault| (*address, fault)));
             }
         }
         let is_older = group.successors().find_map(|successor| Self::of_release(group, seen, successor));
@@ -347,6 +418,11 @@ impl SetupFault {
                  the other instances"
                     .to_owned()
             }
+            Self::NoFullSyncDelay(lines) => format!(
+                "starts a full resync at once. If it restarts with less data as the primary while no node leads, it wipes its replicas. \
+                 Set \"{}\" in its redis.conf {AT_ONCE}",
+                lines.join("\" and \"")
+            ),
             Self::NoPersistence => {
                 "has no persistence, so it restarts without its data. Unless it is a cache, set \"appendonly yes\" with CONFIG SET, and \
                  then in its redis.conf"
@@ -375,6 +451,8 @@ impl SetupFault {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{ADDRESSES, group, healthy_info, member, up_sighting};
+    use crate::{Instant, Role};
 
     /// The setup of an instance with these values of [`InstanceSetup::NAMES`]; `None` is a setting that its version lacks.
     fn setup(values: [Option<&str>; 5], users: Option<&[String]>) -> InstanceSetup {
@@ -387,7 +465,7 @@ mod tests {
     /// An expected failure: Redis does not show its parent, so only an empty `replica-announce-ip` rules out `cfgserver run`.
     #[test]
     fn a_plain_instance_that_announces_an_address_passes_for_one_under_run() {
-        let group = Group { is_supervised: true, ..crate::testing::group() };
+        let group = Group { is_supervised: true, ..group() };
         let is_under_run = |announced: &str| {
             let value = |name: &str| if name == "slave-announce-ip" { announced } else { "" };
             let replies = InstanceSetup::NAMES.map(|name| Reply::Array(Reply::bulks([name, value(name)])));
@@ -396,6 +474,54 @@ mod tests {
         };
         assert!(!is_under_run(""));
         assert!(is_under_run("192.0.2.1"));
+    }
+
+    /// Returns whether the primary of two replicas delays a full resync with these settings, and the lines that its note asks for.
+    fn full_sync_note(values: [Option<&str>; 3], change: fn(&mut Group, &mut AofState)) -> (bool, Vec<&'static str>) {
+        let (mut group, mut info) = (group(), healthy_info("a", Role::Primary));
+        group.members.extend([(ADDRESSES[1], member("b")), (ADDRESSES[2], member("c"))]);
+        change(&mut group, &mut info.aof);
+        let values = [None; 11].into_iter().chain(values);
+        let replies: Vec<Reply> = values
+            .map(|value| Reply::Array(Reply::bulks(value.into_iter().flat_map(|value| ["name", value]))))
+            .collect();
+        let setup = Arc::new(InstanceSetup::read(&replies, None));
+        let seen = BTreeMap::from([(group.primary, up_sighting(info, Instant(0)))]);
+        let faults = SetupFault::of_trade_offs(&group, &seen, &InstanceSetups::from([(group.primary, setup.clone())]));
+        let lines = faults.into_iter().find_map(|(_, fault)| match fault {
+            SetupFault::NoFullSyncDelay(lines) => Some(lines),
+            _ => None,
+        });
+        (setup.delays_full_sync(&group), lines.unwrap_or_default())
+    }
+
+    #[test]
+    fn each_setting_that_removes_the_delay_of_a_full_resync_is_named() {
+        for (diskless, delay, max_replicas, missing) in [
+            ("yes", "5", Some("0"), &[][..]),
+            ("yes", "5", Some("3"), &[]),
+            ("yes", "5", Some("2"), &["repl-diskless-sync-max-replicas 0"]),
+            ("yes", "1", None, &["repl-diskless-sync-delay 5"]),
+            ("no", "5", None, &["repl-diskless-sync yes"]),
+            ("no", "0", None, &["repl-diskless-sync yes", "repl-diskless-sync-delay 5"]),
+        ] {
+            let found = full_sync_note([Some(diskless), Some(delay), max_replicas], |_, _| {});
+            assert_eq!(found, (missing.is_empty(), missing.to_vec()));
+        }
+        assert_eq!(full_sync_note([None; 3], |_, _| {}), (false, Vec::new()), "CONFIG GET is denied");
+    }
+
+    #[test]
+    fn a_missing_delay_is_not_named_where_it_would_save_no_replica() {
+        let changes: [fn(&mut Group, &mut AofState); 4] = [
+            |group, _| group.is_supervised = true,
+            |group, _| group.config.confirming_replicas = 1,
+            |group, _| group.members.retain(|address, _| *address == ADDRESSES[0]),
+            |_, aof| *aof = AofState::InUse,
+        ];
+        for change in changes {
+            assert_eq!(full_sync_note([Some("no"), Some("5"), None], change), (false, Vec::new()));
+        }
     }
 
     fn user(name: &str, passwords: &[&str]) -> String {

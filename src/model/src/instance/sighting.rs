@@ -318,6 +318,8 @@ pub struct Sighting {
     pub shows_sentinels: bool,
     /// The last access check found one of [`crate::RequiredCommand::FOR_MINIMUM`] denied.
     pub denies_config: bool,
+    /// The last access check found that a full resync from this instance starts only after a delay of seconds.
+    pub delays_full_sync: bool,
     /// The reply of the current process to `CONFIG GET dir`.
     pub dir: DataDir,
     /// Until when the instance had the latest writes, and since when it is available.

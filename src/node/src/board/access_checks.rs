@@ -92,6 +92,11 @@ impl AccessChecks {
         current.map(|(address, (_, refused))| (*address, refused.clone())).collect()
     }
 
+    pub(super) fn delays_full_sync(&self, group: &Group, address: Address) -> bool {
+        let setup = self.setups.get(&group.id).and_then(|members| members.get(&address));
+        setup.is_some_and(|setup| setup.delays_full_sync(group))
+    }
+
     /// Whether an instance denies what `confirming-replicas` needs.
     pub(super) fn denies_config(&self, group: GroupId, address: Address) -> bool {
         let check = self.refused.get(&group).and_then(|members| members.get(&address));
