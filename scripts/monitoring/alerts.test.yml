@@ -76,10 +76,12 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 4m
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="RedisFailoversGivenUp", alertstate="firing", job="a", kind="given-up", reason="automatic", severity="warning"}'}]
-  - name: a failover that has lost writes raises an alert
+  - name: a known loss raises an alert, and a doubt does not
     interval: 15s
     input_series:
-      - {series: 'cfgserver_lost_writes_total{job="a", instance="1"}', values: "0x10 7x10"}
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x20"}
+      - {series: 'cfgserver_unknown_losses_total{job="a", instance="1"}', values: "0x2 1x7 2x10"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="lost-writes"}', values: "_x11 1x10"}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}

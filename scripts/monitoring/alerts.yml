@@ -174,12 +174,11 @@ groups:
           page: *page
           runbook_url: *runbook
       - alert: RedisWritesLost
-        expr: >-
-          label_replace(max by (job) (increase(cfgserver_lost_writes_total[10m])) > 0,
-          "kind", "lost-writes", "", "")
+        expr: max_over_time(job_kind:cfgserver_problems{kind="lost-writes"}[2m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a failover lost writes: cfgserver lost"
+          summary: "{{ $labels.job }}: groups that have lost writes in a failover or a restart: {{ $value }}. See cfgserver lost"
+          description: *names
           page: *page
           runbook_url: *runbook
       - alert: CfgserverProxyFails

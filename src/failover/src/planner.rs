@@ -46,7 +46,7 @@ pub use facts::diverged_writes::{DivergedWrites, diverged_writes, effective_fork
 use facts::group::Facts;
 pub use facts::history::in_sync;
 pub use facts::identity::was_primary;
-pub use facts::losses::is_proven_lossless;
+pub use facts::losses::{is_proven_lossless, was_seen_past_fork};
 pub(crate) use facts::member::PRIORITY_DEFAULT;
 pub use facts::missing_keys::{missing_keys, missing_keys_by_history};
 pub(crate) use facts::promotion_risk::is_full;

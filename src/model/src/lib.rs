@@ -76,14 +76,15 @@ pub use group::{
 pub use histogram::Histogram;
 pub use history::lineage::Lineage;
 pub use history::lost_writes::{
-    ConfirmedLoss, Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss,
+    ConfirmedLoss, Fork, GETACK_BYTES, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, PING_BYTES,
+    WriteLoss,
 };
 pub use history::stream::StreamHistory;
 pub use history::switch::Switch;
 pub use history::timeline::{Relation, ReplicationPosition, Timelines};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};
-pub use instance::continuity::Continuity;
+pub use instance::continuity::{AofSample, Continuity};
 pub use instance::dispute::{Dispute, Disputes, InstanceKey};
 pub use instance::key_counts::{KeyCount, KeyCounts};
 pub use instance::login::InstanceConnectInfo;

@@ -15,5 +15,6 @@ pub use effect::CommandEffect;
 pub use replay::client_form;
 pub use score::Score;
 pub use write::{
-    ARGS_MAX, AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency, is_replicated_hincrbyfloat,
+    ARGS_MAX, AccessKind, KeyPart, KeyTouch, MemberType, WriteCommand, WriteDependency, is_known_write,
+    is_replicated_hincrbyfloat,
 };

@@ -169,10 +169,10 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     group.members[0].restart();
     assert!(group.members[0].call(&["SET", "b", "1"]).is_ok());
     cluster.nodes[0].thaw();
-    wait_known(&cluster, "what was lost is unknown: it was restarted, and has taken 1 request since");
+    wait_known(&cluster, "what was lost is unknown: it was restarted, and has taken 1 write that the primary lacks");
 }
 
-/// An append-only file has no replication offset, so the nodes cannot tell what a busy primary had at its end.
+/// An append-only file has no replication offset, so the nodes cannot always tell what a busy primary had at its end.
 #[test]
 fn the_restart_of_a_busy_primary_is_at_most_one_entry() {
     let Some(world) = Lab::open() else { return };

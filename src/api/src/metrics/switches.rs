@@ -32,7 +32,7 @@ pub(super) fn write(text: &mut Exposition, counts: &SwitchCounts) {
     metric.histogram(&[], &counts.outage);
     let help = "Writes lost in failovers since the node started, where they could be counted. Every node counts the whole cluster.";
     text.counter("cfgserver_lost_writes_total", help, counts.lost_writes);
-    let help = "Failovers since the node started whose lost writes could not be counted.";
+    let help = "Reports since the node started of writes that were or may have been lost, and could not be counted.";
     text.counter("cfgserver_unknown_losses_total", help, counts.unknown_losses);
     let help = "Duration of failover and switchover phases: open (from the agreement that the primary is down), promote, follow.";
     let mut metric = text.metric("cfgserver_failover_phase_seconds", MetricType::Histogram, help);

@@ -19,7 +19,7 @@ use super::hosts::{Host, Hosts};
 use super::incidents::{Incident, IncidentKind, summarize};
 use super::judge::NO_KNOWN_REPLICA;
 use super::write_refusals::{by_code, refusing, write_refusals};
-use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, disputes, nodes, regions};
+use super::{Finding, GroupCondition, GroupHealth, GroupRow, NodeRow, StatusInput, disputes, nodes, recent, regions};
 use crate::status::order_authority;
 
 /// Maximum number of names in a finding.
@@ -381,7 +381,7 @@ impl<'a> GroupIssues<'a> {
     }
 }
 
-/// Returns the present problems of one group. The status of the fleet has the same ones.
+/// Returns the problems of one group. The status of the fleet has the same ones.
 pub(super) fn of_group(
     sources: &StatusInput<'_>,
     group: &Group,
@@ -397,6 +397,7 @@ pub(super) fn of_group(
     problems.extend(regions::lost_with(sources, group, seen));
     problems.extend(issues.at_risk(sources, &rows, &Hosts::default(), each));
     problems.extend(disputes::dissenters(sources, Some(group)));
+    problems.extend(recent::lost_writes(sources, std::iter::once(group)));
     problems
 }
 

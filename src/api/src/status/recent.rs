@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_model::text::{count_have, count_with_verb, format_duration, format_loss_with_verdict, shell};
-use cfgserver_model::{DurationMs, GroupName, LostWrites, Revision, Timestamp, WriteLoss};
+use cfgserver_model::{DurationMs, Group, GroupName, LostWrites, Revision, Timestamp};
 use cfgserver_state::HistoryEvent;
 
 use super::findings::finding;
@@ -19,7 +19,10 @@ const FAILOVERS_MAX: usize = 200;
 
 /// Reports recently lost writes and aborted switches. `groups` are the unhealthy groups.
 pub(super) fn problems(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Finding> {
-    [lost_writes(sources), given_up(sources, groups)].into_iter().flatten().collect()
+    [lost_writes(sources, sources.state.groups_by_name().map(AsRef::as_ref)), given_up(sources, groups)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Returns the groups whose last switch was a recent failover, the latest first.
@@ -41,22 +44,40 @@ fn ago(sources: &StatusInput<'_>, at: Timestamp) -> Option<DurationMs> {
     Some(ago_ms(sources, at)).filter(|ms| *ms < RECENT_MS)
 }
 
-fn lost_writes(sources: &StatusInput<'_>) -> Option<Finding> {
-    let groups = sources.state.groups_by_name();
-    let recent = groups.filter_map(|group| {
-        let found: &LostWrites = group.lost.as_deref()?;
-        let has_lost = matches!(&found.loss, WriteLoss::Counted(count) if count.writes > 0);
-        Some((&group.name, found, ago(sources, found.at).filter(|_| has_lost)?))
-    });
-    let recent: Vec<_> = recent.collect();
+/// Returns the latest recent report of writes that a group is known to have lost. A later doubt does not hide it.
+fn known_loss<'a>(sources: &StatusInput<'a>, group: &'a Group) -> Option<&'a LostWrites> {
+    let history = sources.state.history();
+    let is_recent = |at: Timestamp| ago(sources, at).is_some();
+    let last = group.lost.as_deref().filter(|last| is_recent(last.at));
+    if last.is_none() && !group.switches.last().is_some_and(|switch| is_recent(switch.at)) {
+        return None;
+    }
+    // The group has only its last report, and none on a gap that a failover has accepted.
+    let mut reports: Vec<&LostWrites> = last.into_iter().collect();
+    reports.extend(group.switches.iter().filter_map(|switch| history.get(switch.revision)?.lost()));
+    if last.is_some() {
+        for (_, record) in history.before(Revision::MAX).take_while(|(_, record)| is_recent(record.at)) {
+            if matches!(&record.what, HistoryEvent::Switched(switched) if switched.group == group.name) {
+                reports.extend(record.lost());
+            }
+        }
+    }
+    reports
+        .retain(|lost| is_recent(lost.at) && lost.loss.is_certain() && sources.state.reports_loss(&group.name, lost));
+    reports.into_iter().max_by_key(|lost| lost.at)
+}
+
+/// Reports those of `groups` that are known to have lost writes recently.
+pub(super) fn lost_writes<'a>(sources: &StatusInput<'a>, groups: impl Iterator<Item = &'a Group>) -> Option<Finding> {
+    let recent: Vec<_> = groups.filter_map(|group| Some((&group.name, known_loss(sources, group)?))).collect();
     let text = match recent.as_slice() {
-        [(group, found, ms)] => format!(
+        [(group, found)] => format!(
             "{}, detected {} ago: cfgserver lost {}",
             format_loss_with_verdict(&found.loss, found.confirmed),
-            format_duration(*ms),
+            format_duration(ago_ms(sources, found.at)),
             shell::operand(group)
         ),
-        _ => "lost writes when their primaries changed: cfgserver lost".to_owned(),
+        _ => "lost writes when their primaries changed or restarted: cfgserver lost".to_owned(),
     };
     let names = recent.iter().map(|(name, ..)| name);
     finding("lost-writes", "group", names, text, |number| format!("{} lost writes", count_have(number, "group")))

@@ -12,10 +12,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::planner::{diverged_writes, effective_fork, is_passed_on, is_proven_lossless, surplus_report};
+use cfgserver_failover::planner::{
+    diverged_writes, effective_fork, is_passed_on, is_proven_lossless, surplus_report, was_seen_past_fork,
+};
 use cfgserver_model::replies::{OrderError, count_data_requests, info_number};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
+use cfgserver_model::writes::is_known_write;
 use cfgserver_model::{
     Address, AofState, DurationMs, Fork, Group, InstanceConnectInfo, InstanceInfo, LossCount, LostWrites,
     NodeLostWritesFile, Role, RunId, Switch, Verdict, WriteLoss,
@@ -209,12 +212,18 @@ impl PendingResync<'_> {
         let replies = links.ask(self.login(self.address), asked.into(), REQUEST_TIMEOUT).await.ok()?;
         let info = replies.first()?.as_text()?;
         // With an AOF, count requests instead: the changes since the last save include those replayed at startup.
-        let (taken, what) = match info_number(info, "aof_enabled")? {
-            0 => (info_number(info, "rdb_changes_since_last_save")?, "write"),
-            _ => (count_data_requests(replies.get(1)?.as_text()?), "request"),
+        let (writes, requests) = if info_number(info, "aof_enabled")? == 0 {
+            (info_number(info, "rdb_changes_since_last_save")?, 0)
+        } else {
+            let stats = replies.get(1)?.as_text()?;
+            (count_data_requests(stats, is_known_write), count_data_requests(stats, |_| true))
         };
-        let why = format!("{why}, and has taken {} since", count(taken, what));
-        (taken > 0).then(|| unknown(&why, None))
+        let taken = match (writes, requests) {
+            (0, 0) => return None,
+            (0, _) => format!("{} since", count(requests, "request")),
+            _ => format!("{} {}", count(writes, "write"), WriteLoss::LACKED),
+        };
+        Some(unknown(&format!("{why}, and has taken {taken}"), None))
     }
 
     /// Whether the instance has never been a full member of the group. A former primary does not
@@ -258,8 +267,30 @@ impl PendingResync<'_> {
         InstanceConnectInfo::new(address, &self.group.config)
     }
 
+    /// Returns what the switch of a report is known to have lost, if the report itself is only a doubt. It replaces the record of the
+    /// switch, and must not hide an accepted gap.
+    fn loss_behind_doubt(&self, lost: &LostWrites) -> Option<WriteLoss> {
+        if lost.loss.is_certain() || !lost.loss.is_possible() {
+            return None;
+        }
+        let context = self.fence.context;
+        let switch = self.group.switches_from(self.address).find(|switch| Some(switch.revision) == lost.switch)?;
+        let state = context.state();
+        if let Some(known) = state.history().get(switch.revision).and_then(|record| record.lost())
+            && matches!(known.loss, WriteLoss::Unknown { .. })
+            && known.loss.is_certain()
+        {
+            return Some(known.loss.clone());
+        }
+        // The stream of a process that still runs has been judged by its content, or by its size.
+        let is_restarted = switch.from_run_id.as_ref().is_some_and(|old| old != self.fence.process);
+        let former = context.sightings().sighting(self.group.id, self.address)?;
+        (is_restarted && was_seen_past_fork(switch, &former)).then(|| unknown(WriteLoss::RESTARTED_AHEAD, None))
+    }
+
     /// Commits the report. If that fails the order must wait, or the writes would be discarded unreported.
     pub(super) async fn commit(&self, lost: LostWrites) -> Result<(), OrderError> {
+        let lost = LostWrites { loss: self.loss_behind_doubt(&lost).unwrap_or(lost.loss), ..lost };
         let (group, address) = (&self.group.name, self.address);
         let text = cfgserver_model::text::format_loss(&lost.loss);
         tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "instance is about to resync from the primary");
@@ -306,7 +337,7 @@ fn unknown(why: &str, bytes_max: Option<u64>) -> WriteLoss {
 /// Converts a count into a loss. Fails if it contains only deletions that may be key expirations.
 fn loss(count: LossCount) -> Result<WriteLoss, String> {
     if count.writes == 0 && count.at_least {
-        return Err("it has deleted keys that may have expired".to_owned());
+        return Err(WriteLoss::ONLY_DELETIONS.to_owned());
     }
     Ok(WriteLoss::Counted(count))
 }

@@ -6,6 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, InstanceInfo, NodeId, Revision, RunId, Timestamp};
 
+/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of this size.
+pub const PING_BYTES: u64 = 14;
+/// Size of the `REPLCONF GETACK` with which a primary awaits its replicas in an orderly stop.
+pub const GETACK_BYTES: u64 = 37;
+/// How many PINGs a primary sends to a silent replica before it drops that, by default.
+const UNANSWERED_PINGS_MAX: u64 = 7;
+
 /// The point at which a new primary's replication history diverges from its predecessor's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fork {
@@ -118,7 +125,20 @@ impl Fork {
     }
 }
 
+/// A record stores its reason only as text, in every release. These parts of the text are its only marks.
 impl WriteLoss {
+    /// How the reason begins if a primary has stayed, although it started without keys that it had.
+    pub const EMPTIED: &str = "it restarted without its keys";
+    /// How the reason begins if a primary has stayed, although it started without writes that it had.
+    pub const SHRUNK: &str = "it restarted with less data";
+    /// How the reason begins if a failover has accepted a known gap.
+    pub const GAP: &str = "the new primary had missed";
+    /// How the reason ends if a former primary was seen to take writes that cannot be read.
+    pub const LACKED: &str = "that the primary lacks";
+    /// The reason if a former primary was seen past the fork before it was restarted.
+    pub const RESTARTED_AHEAD: &str = "it was restarted after writes that the primary lacks";
+    /// The reason if the stream past the fork has nothing but deletions.
+    pub const ONLY_DELETIONS: &str = "it has deleted keys that may have expired";
     /// How the reason begins if the instance was a replica.
     pub const OF_REPLICA: &str = "it was a replica with";
     /// How the reason ends if a primary of joined pools had no keeper.
@@ -134,8 +154,58 @@ impl WriteLoss {
         matches!(self, Self::Unknown { why, .. } if why.ends_with(Self::UNKEPT))
     }
 
+    /// Whether writes are known to be lost, even if they cannot be counted. Any other report is a doubt, as after an ordinary crash.
+    pub fn is_certain(&self) -> bool {
+        match self {
+            Self::Counted(count) => count.writes > 0,
+            Self::Unknown { why, bytes_max: Some(bytes) } => **why != *Self::ONLY_DELETIONS && !may_be_idle(*bytes),
+            Self::Unknown { why, bytes_max: None } => {
+                let marks = [Self::EMPTIED, Self::SHRUNK, Self::GAP];
+                marks.iter().any(|mark| why.starts_with(mark)) || why.ends_with(Self::LACKED)
+            }
+        }
+    }
+
     /// Whether anything is, or may be, lost.
     pub fn is_possible(&self) -> bool {
         !matches!(self, Self::Counted(LossCount { writes: 0, .. }))
+    }
+}
+
+/// Whether so many bytes of replication stream may come from a primary that took no write.
+fn may_be_idle(bytes: u64) -> bool {
+    let are_pings = |bytes: u64| bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= UNANSWERED_PINGS_MAX;
+    are_pings(bytes) || bytes.checked_sub(GETACK_BYTES).is_some_and(are_pings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The texts are written out, because stored records have them.
+    #[test]
+    fn a_known_loss_is_told_from_a_doubt() {
+        for (why, bytes_max, is_certain) in [
+            ("it restarted without its keys, and no replica could take over", None, true),
+            ("it restarted with less data, and no replica could take over; no keeper was connected to it", None, true),
+            ("the new primary had missed at least the last 20 s", None, true),
+            ("it was restarted, and has taken 2 writes that the primary lacks", None, true),
+            (WriteLoss::RESTARTED_AHEAD, None, true),
+            ("it was a replica with more than the new primary", Some(500), true),
+            ("its replication backlog is too short", Some(PING_BYTES * 100_000), true),
+            ("it was a replica with more than the new primary", Some(2 * PING_BYTES + GETACK_BYTES), false),
+            ("Redis before 6.2 cannot hold its writes back", Some(0), false),
+            ("it has deleted keys that may have expired", Some(500), false),
+            ("it was a replica with a history that the primary may lack", None, false),
+            ("it was restarted", None, false),
+            ("it was restarted, and has taken 2 requests since", None, false),
+            ("the primary had restarted", None, false),
+        ] {
+            assert_eq!(
+                WriteLoss::Unknown { why: why.into(), bytes_max }.is_certain(),
+                is_certain,
+                "{why} {bytes_max:?}"
+            );
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{DurationMs, InstanceInfo, Instant, Role};
+use crate::{DurationMs, InstanceInfo, Instant, ReplicationPosition, Role};
 
 /// Until when an instance had the latest writes, and since when it is available.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,12 +19,26 @@ pub struct Continuity {
     pub ready_at: Instant,
     /// When the current process was seen to turn from a replica into a master.
     pub promoted_at: Option<Instant>,
-    /// The last known size of the previous process's append-only file, or 0.
-    pub former_aof_bytes: u64,
-    /// Whether that size omits the base file, as it does in the process that has created the files.
-    pub former_aof_omits_base: bool,
+    /// The last known state of the previous process's append-only file.
+    pub former_aof: Option<Arc<AofSample>>,
     /// Whether the previous process last had a replica without an address, such as a keeper.
     pub had_stream_reader: bool,
+}
+
+/// The size of an append-only file at one position of the replication stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AofSample {
+    position: ReplicationPosition,
+    bytes: u64,
+    /// Whether the size omits the base file, as it does in the process that has created the files.
+    omits_base: bool,
+}
+
+impl AofSample {
+    fn of(info: &InstanceInfo) -> Option<Self> {
+        let position = info.position().filter(|_| info.aof_bytes > 0)?;
+        Some(Self { position, bytes: info.aof_bytes, omits_base: info.aof_base_bytes == 0 })
+    }
 }
 
 impl InstanceInfo {
@@ -48,10 +62,13 @@ impl Continuity {
         Self { ready_at: there.ready_at, promoted_at: None, ..self.clone() }
     }
 
-    /// Whether the process of `info` has an append-only file of the size that the previous process last reported.
-    pub fn has_same_aof(&self, info: &InstanceInfo) -> bool {
-        let uncounted = if self.former_aof_omits_base { info.aof_base_bytes } else { 0 };
-        self.former_aof_bytes > 0 && info.aof_bytes == self.former_aof_bytes.saturating_add(uncounted)
+    /// Estimates how far the append-only file that the process of `info` has loaded reaches in the stream of the previous process.
+    /// A write adds the same bytes to both. What else the stream has had since the last INFO, such as a PING, is left out.
+    pub fn aof_position(&self, info: &InstanceInfo) -> Option<ReplicationPosition> {
+        let last = self.former_aof.as_ref()?;
+        let uncounted = if last.omits_base { info.aof_base_bytes } else { 0 };
+        let growth = info.aof_bytes.checked_sub(last.bytes.saturating_add(uncounted))?;
+        Some(ReplicationPosition { offset: last.position.offset.saturating_add(growth), ..last.position.clone() })
     }
 
     /// Records an INFO reply. `before` is the previous one, with its time.
@@ -60,8 +77,7 @@ impl Continuity {
             None => self.ready_at = now.minus(info.uptime_s.saturating_mul(1_000)),
             Some((before, _)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
-                self.former_aof_bytes = before.aof_bytes;
-                self.former_aof_omits_base = before.aof_base_bytes == 0;
+                self.former_aof = AofSample::of(before).map(Arc::new);
                 self.had_stream_reader = before.acking_replicas.anonymous > 0;
                 self.streamed.take_if(|_| before.role == Role::Primary);
             }
@@ -126,6 +142,21 @@ mod tests {
         assert_eq!(twice.streamed, None);
         let by_hand = after(&[replica, promoted]);
         assert_eq!((by_hand.streamed, by_hand.promoted_at), (None, Some(Instant(20_000))));
+    }
+
+    #[test]
+    fn the_growth_of_an_append_only_file_continues_the_last_position() {
+        let before = InstanceInfo {
+            primary_offset: 1_000,
+            aof_bytes: 500,
+            aof_base_bytes: 89,
+            ..healthy_info("first", Role::Primary)
+        };
+        for (aof_bytes, offset) in [(500, Some(1_000)), (530, Some(1_030)), (499, None)] {
+            let restarted = InstanceInfo { aof_bytes, ..healthy_info("second", Role::Primary) };
+            let position = after(&[before.clone(), restarted.clone()]).aof_position(&restarted);
+            assert_eq!(position.map(|at| at.offset), offset);
+        }
     }
 
     #[test]

@@ -407,16 +407,16 @@ pub fn count_config_rewrites(stats: &str) -> u64 {
     calls.and_then(|calls| calls.parse().ok()).unwrap_or_default()
 }
 
-/// Counts the calls in `INFO commandstats`, excluding commands used for monitoring, replication and
+/// Counts the calls in `INFO commandstats`, of the commands that `is_counted` accepts, excluding those used for monitoring, replication and
 /// connection setup.
-pub fn count_data_requests(info: &str) -> u64 {
+pub fn count_data_requests(info: &str, is_counted: impl Fn(&str) -> bool) -> u64 {
     const NO_DATA: &str = "acl auth client cluster command config dbsize echo exec hello info latency memory multi ping psync publish \
         pubsub quit replconf replicaof role script select slaveof slowlog subscribe sync time";
     let calls = info.lines().filter_map(|line| {
         let (command, stats) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
         let command = command.split('|').next()?;
         let calls = stats.split(',').next()?.parse::<u64>().ok();
-        calls.filter(|_| NO_DATA.split(' ').all(|known| known != command))
+        calls.filter(|_| is_counted(command) && NO_DATA.split(' ').all(|known| known != command))
     });
     calls.fold(0, u64::saturating_add)
 }

@@ -207,6 +207,11 @@ fn form(name: &[u8]) -> Option<ArgLayout> {
     })
 }
 
+/// Whether a command of this name is known to be a write, whatever its arguments. Only the common ones are.
+pub fn is_known_write(name: &str) -> bool {
+    form(name.as_bytes()).is_some_and(|form| !matches!(form, ArgLayout::Source(_) | ArgLayout::Unknown))
+}
+
 fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }

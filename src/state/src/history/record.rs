@@ -183,10 +183,10 @@ impl HistoryRecord {
         Some(record)
     }
 
-    /// Returns the instance whose lost writes are recorded with this switch.
-    pub(super) fn lost_by(&self) -> Option<Address> {
+    /// Returns the lost writes that are recorded with this switch.
+    pub fn lost(&self) -> Option<&LostWrites> {
         match &self.what {
-            HistoryEvent::Switched(switched) => switched.lost.as_ref().map(|lost| lost.instance),
+            HistoryEvent::Switched(switched) => switched.lost.as_deref(),
             HistoryEvent::Changed(_) => None,
         }
     }

@@ -48,7 +48,7 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
 fn loss_by_switch(old: &Group, kind: SwitchKind, switch: &Switch) -> Option<LostWrites> {
     let failover = old.failover.as_ref().filter(|failover| failover.candidate == switch.to);
     let gap = failover.and_then(|failover| failover.gap_ms).map(format_duration);
-    let gap = gap.map(|gap| format!("the new primary had missed at least the last {gap}"));
+    let gap = gap.map(|gap| format!("{} at least the last {gap}", WriteLoss::GAP));
     let doubt = missing_proof(old, kind, failover);
     let why = gap.or(doubt.map(str::to_owned))?;
     Some(LostWrites {
@@ -150,7 +150,7 @@ pub(super) fn lost(
         groups.filter(|(old, new)| old.lost != new.lost).find_map(|(_, new)| Some((new, new.lost.as_ref()?)))?;
     let known = lost.switch.and_then(|revision| {
         let record = after.history().get(revision)?;
-        let is_of_other = record.lost_by().is_some_and(|other| other != lost.instance);
+        let is_of_other = record.lost().is_some_and(|other| other.instance != lost.instance);
         if is_of_other && after.header().level >= SECOND_LOSS_LEVEL || has_unproven_switch(record) {
             return None;
         }
@@ -173,10 +173,7 @@ pub(super) fn lost(
 
 /// Whether a record says that its switch may have lost confirmed writes. What one instance shows later does not disprove that.
 fn has_unproven_switch(record: &HistoryRecord) -> bool {
-    let HistoryEvent::Switched(switched) = &record.what else {
-        return false;
-    };
-    let own_report = switched.lost.as_ref().filter(|lost| lost.run_id.is_none());
+    let own_report = record.lost().filter(|lost| lost.run_id.is_none());
     own_report.is_some_and(|lost| lost.confirmed == Some(ConfirmedLoss::Possible))
 }
 

@@ -306,18 +306,18 @@ impl ConstructedFleet {
         self.done_before(ago_ms, Command::LoseWrites { group: group.id, lost });
     }
 
-    /// Reports what the last switch of a group has lost.
+    /// Reports what the last switch of a group has lost; or its primary, if there was no switch.
     pub(super) fn report_loss(&mut self, name: &str, loss: WriteLoss) {
         let group = self.group(name);
-        let switch = group.switches.last().unwrap();
+        let switch = group.switches.last();
         let lost = LostWrites {
             confirmed: None,
-            instance: switch.from,
+            instance: switch.map_or(group.primary, |switch| switch.from),
             at: self.wall,
             loss,
             saved: None,
             kept: None,
-            switch: Some(switch.revision),
+            switch: switch.map(|switch| switch.revision),
             run_id: None,
         };
         self.done(Command::Raise { level: LEVEL });

@@ -11,7 +11,7 @@ use cfgserver_ctl::status::{Screen, StatusView, show, show_group};
 use cfgserver_model::release::Release;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::{
-    AutoFailover, FullSyncRequest, GroupMode, NodeWarnings, Role, Setting, Timestamp, Unlinked, WriteRefusal,
+    AutoFailover, FullSyncRequest, GroupMode, NodeWarnings, Role, Setting, Timestamp, Unlinked, WriteLoss, WriteRefusal,
 };
 use cfgserver_test_support::{bench_limit, now};
 
@@ -480,6 +480,27 @@ fn the_only_instance_of_a_host_is_dead_in_all_lists() {
     assert_eq!((dead, of_zones), (1, vec![1, 0]));
     let series = "cfgserver_hosts_down{zone=\"a\"} 1";
     assert!(fleet.metrics(&mut SwitchCounts::default()).contains(series));
+}
+
+#[test]
+fn a_known_loss_is_a_problem_in_every_view_and_a_doubt_in_none() {
+    const GROUP: &str = "orders-server001";
+    let is_problem = |reasons: &[&str]| {
+        let mut fleet = fleet();
+        fleet.keep_history();
+        for why in reasons {
+            fleet.report_loss(GROUP, WriteLoss::Unknown { why: (*why).into(), bytes_max: None });
+        }
+        let in_fleet = kinds(&fleet.status()) == ["lost-writes"];
+        let in_group = fleet.group_status(GROUP).problems.iter().any(|problem| problem.kind == "lost-writes");
+        let in_metrics =
+            fleet.metrics(&mut SwitchCounts::default()).contains("cfgserver_problems{kind=\"lost-writes\"} 1");
+        assert_eq!([in_group, in_metrics], [in_fleet; 2]);
+        in_fleet
+    };
+    assert!(is_problem(&[WriteLoss::EMPTIED]));
+    assert!(!is_problem(&["it was restarted"]));
+    assert!(is_problem(&[WriteLoss::SHRUNK, "it was restarted"]));
 }
 
 #[test]

@@ -2,16 +2,15 @@
 //! exist only on that instance.
 
 use cfgserver_model::{
-    Address, Fork, Group, InstanceInfo, LostWrites, Relation, ReplicationPosition, Revision, Switch, Timelines,
-    Timestamp, WriteLoss,
+    Address, Fork, Group, InstanceInfo, LostWrites, PING_BYTES, Relation, ReplicationPosition, Revision, Switch,
+    Timelines, Timestamp, WriteLoss,
 };
 
 use crate::planner::durations::LONG_AGO_MS;
 use crate::planner::facts::history::{FormerStream, Kinship};
-use crate::planner::facts::missing_keys::PING_BYTES;
 
 /// The reason given when diverged writes are unknown because the process is gone.
-pub(crate) const RESTARTED: &str = "it was restarted";
+const RESTARTED: &str = "it was restarted";
 
 /// The writes that exist only on one stray or former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]

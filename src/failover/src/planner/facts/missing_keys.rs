@@ -8,16 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, KeyCount, MissingKeys, Sighting, StreamHistory};
+use cfgserver_model::{
+    Address, DurationMs, Group, InstanceInfo, KeyCount, MissingKeys, PING_BYTES, Sighting, StreamHistory,
+};
 
 use crate::planner::durations::SIMULTANEOUS_MS;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::Kinship;
 use crate::planner::facts::member::MemberFacts;
 
-/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
-/// this size.
-pub(crate) const PING_BYTES: u64 = 14;
 /// Default interval at which a primary sends PING to its replicas.
 const PING_EVERY_MS: DurationMs = 10_000;
 

@@ -1,11 +1,13 @@
 //! Reports losses that no order of the leader causes, once per process. Those that an order causes are counted before it is sent, in
 //! `cfgserver_leader::conversations::lost_writes`.
 
-use cfgserver_model::{Address, Failover, FailoverAbortReason, LostWrites, Member, Role, RunId, WriteLoss};
+use cfgserver_model::{
+    Address, Failover, FailoverAbortReason, InstanceInfo, LostWrites, Member, Role, RunId, WriteLoss,
+};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
-use crate::planner::facts::diverged_writes::{RESTARTED, surplus_report};
-use crate::planner::facts::losses::{started_with_less, switch_with_lost_writes};
+use crate::planner::facts::diverged_writes::surplus_report;
+use crate::planner::facts::losses::{Shortfall, SourceLacks, shortfall, source_lacks, switch_with_lost_writes};
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::steps::plan_builder::PlanBuilder;
 
@@ -42,7 +44,7 @@ fn former_primary(builder: &PlanBuilder<'_>, member: &MemberFacts<'_>) -> Option
     if builder.group.lost.as_ref().is_some_and(|known| known.switch == switch) {
         return None;
     }
-    let lost = unknown_loss(builder, (member.address, &member.info.run_id), RESTARTED);
+    let lost = unknown_loss(builder, (member.address, &member.info.run_id), WriteLoss::RESTARTED_AHEAD);
     report(builder, LostWrites { switch, ..lost })
 }
 
@@ -67,22 +69,34 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
     let had_successor = builder.group.abort.as_ref().is_some_and(|abort| {
         matches!(abort.fault, FailoverAbortReason::Candidate(_)) && builder.instant_of(abort.at) >= suspect.at
     });
-    if !stays || !had_successor && !started_with_less(builder, suspect) {
+    if !stays {
         return None;
     }
-    let why = if suspect.began_with.is_empty() {
-        "it restarted without its keys, and no replica could take over"
-    } else {
-        "it restarted with less data, and no replica could take over"
+    let lacks = match (had_successor, suspect.began_with.is_empty()) {
+        (true, true) => Shortfall::AllKeys,
+        (true, false) => Shortfall::Writes,
+        (false, _) => shortfall(builder, suspect)?,
     };
     let primary = builder.group.primary;
-    let was_kept = builder.sighting(primary).is_some_and(|seen| seen.continuity.had_stream_reader);
-    let why = if builder.input.fleet.is_joined(&builder.group.name) && !was_kept {
-        format!("{why}; {}", WriteLoss::UNKEPT)
-    } else {
-        why.to_owned()
+    let what = match lacks {
+        _ if is_cache(builder, primary) => "it is a cache without persistence that was restarted",
+        Shortfall::AllKeys => WriteLoss::EMPTIED,
+        Shortfall::Writes => WriteLoss::SHRUNK,
+        Shortfall::VolatileKeys => "it restarted without keys that may have expired",
     };
+    let mut why = format!("{what}, and no replica could take over");
+    let was_kept = builder.sighting(primary).is_some_and(|seen| seen.continuity.had_stream_reader);
+    if builder.input.fleet.is_joined(&builder.group.name) && !was_kept {
+        why = format!("{why}; {}", WriteLoss::UNKEPT);
+    }
     report(builder, unknown_loss(builder, (primary, &suspect.run_id), &why))
+}
+
+/// Whether a member saves nothing and may evict any key, so that its clients can rely on none. Its restart is listed, but is no problem.
+fn is_cache(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let evicts_any_key =
+        |info: &InstanceInfo| info.memory.limit > 0 && info.memory.evicts && !info.capacity.evicts_only_volatile;
+    builder.is_ephemeral(address) && builder.member(address).is_some_and(|member| evicts_any_key(&member.info))
 }
 
 /// Returns the report on a primary whose file has made it a replica of `master`. Redis resyncs at once, whichever
@@ -92,7 +106,12 @@ pub(crate) fn primary_restarted_as_replica(builder: &PlanBuilder<'_>, master: Ad
     if !primary.has_restarted() || builder.group.manages_minimum() {
         return None;
     }
-    let why = format!("its redis.conf made it restart as a replica of {master}, which may have had less");
+    let outcome = match source_lacks(builder, primary, builder.member(master)?) {
+        SourceLacks::Nothing => return None,
+        SourceLacks::Writes => format!("after writes {}", WriteLoss::LACKED),
+        SourceLacks::Unknown => "which may have had less".to_owned(),
+    };
+    let why = format!("its redis.conf made it restart as a replica of {master}, {outcome}");
     report(builder, unknown_loss(builder, (primary.address, &primary.info.run_id), &why))
 }
 
