@@ -1,0 +1,51 @@
+//! Determines the [`Cutoff`] of a member: what the group has kept of its data. Every number of keys is an upper bound, so that no ordinary
+//! restart shows a [surplus](super::surplus).
+
+use cfgserver_model::{Cutoff, Group, InstanceInfo, KeyCount};
+
+use crate::planner::facts::group::Facts;
+use crate::planner::facts::history::data_position;
+use crate::planner::facts::member::{MemberFacts, Process};
+
+/// Minimum number of replication stream bytes that delete one key, unless they flush a database: `$1 k` in a `DEL`.
+const DELETED_KEY_BYTES: u64 = 7;
+
+/// Returns the cutoff of a primary whose successor has all its writes.
+pub(crate) fn of_replaced_primary(facts: &Facts<'_>, successor: &MemberFacts<'_>) -> Cutoff {
+    let (group, has) = (facts.group, &*successor.info);
+    let samples = facts.sighting(group.primary).zip(group.primary_lineage());
+    let last = samples.and_then(|(seen, ids)| seen.offset_history.key_counts(&ids.replid).last());
+    // The primary's last sample counts too, unless only a flush explains why the successor has fewer keys.
+    let own = last.map_or(0, |last| match successor.extent().bytes().checked_sub(last.offset) {
+        Some(1..) => last.keys.min(keys_before(has, last)),
+        Some(0) | None => last.keys,
+    });
+    let primary =
+        facts.primary().filter(|primary| primary.process == Process::Recorded && primary.info.run_id.is_real());
+    Cutoff::Left {
+        keys: has.keys.max(own),
+        snapshot_keys: primary.map(|primary| {
+            // Each key that was deleted since the last save counts as a change. A later save may have any key that was written since.
+            let saved = primary.info.keys.saturating_add(primary.info.unsaved_changes);
+            let later_bytes = successor.extent().bytes().saturating_sub(primary.info.offset());
+            saved.saturating_add(later_bytes / DELETED_KEY_BYTES).max(has.keys)
+        }),
+    }
+}
+
+/// Returns the cutoff of a replica that has stopped between its last INFO and this one of its primary.
+pub(crate) fn of_stopped_replica(replica: &MemberFacts<'_>, primary: &MemberFacts<'_>) -> Option<Cutoff> {
+    let last = KeyCount::of(&replica.info).filter(|_| replica.to_primary.is_related())?;
+    Some(Cutoff::Left { keys: keys_before(&primary.info, &last), snapshot_keys: None })
+}
+
+/// Returns the most keys that an instance can have had since an earlier sample of its stream, or since a flush after that.
+fn keys_before(info: &InstanceInfo, earlier: &KeyCount) -> u64 {
+    info.keys.saturating_add(info.data_offset().saturating_sub(earlier.offset) / DELETED_KEY_BYTES)
+}
+
+/// Returns the cutoff of the members that may have more than the data with which the group goes on.
+pub(crate) fn given_up_for(group: &Group, successor: &MemberFacts<'_>) -> Cutoff {
+    let shown = data_position(group, &successor.info);
+    Cutoff::GivenUp { keys: successor.info.keys, offset: shown.map(|at| at.offset) }
+}
