@@ -25,6 +25,9 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
         take_only_keys(&run.fleet, *group, complaint);
         end_futile_wait(&run.fleet, *group, complaint);
     }
+    for group in run.books.forgiven.keys().chain(&run.books.repaired) {
+        give_up_held(&mut run.fleet, *group, complaint);
+    }
     if run.restored_at.is_some_and(|at| ms() < at + SNAPSHOT_MS_MAX) {
         take_back_forgotten(&mut run.fleet, complaint);
     }
@@ -151,12 +154,30 @@ fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
     let Ok(address) = stray.parse::<SocketAddr>() else {
         return;
     };
+    attach_as_advised(fleet, name, address);
+}
+
+/// An instance has returned with data that its group has lost in an accident. The clients have written on, so the operator gives it up.
+fn give_up_held(fleet: &mut Fleet, group: usize, complaint: &str) {
+    let name = fleet.groups[group].name.clone();
+    if !complaint.contains(&name) || !fleet.command(&["status", &name]).output.contains("more than its group has") {
+        return;
+    }
+    for address in Vec::from_iter(fleet.groups[group].members.iter().map(|member| member.address)) {
+        attach_as_advised(fleet, &name, address);
+    }
+}
+
+/// Runs the `REPLICAOF` that the status of a group prints for an instance. Returns whether it prints one.
+pub(crate) fn attach_as_advised(fleet: &mut Fleet, name: &str, address: SocketAddr) -> bool {
     let status = fleet.command(&["status", name]).output;
     let command = format!("redis-cli -h {} -p {} REPLICAOF ", address.ip(), address.port());
-    if let Some(((_, primary), server)) = status.split_once(&command).zip(fleet.server(address)) {
-        let primary = primary.split_whitespace().take(2);
-        server.call(&Vec::from_iter(["REPLICAOF"].into_iter().chain(primary)));
-    }
+    let Some(((_, primary), server)) = status.split_once(&command).zip(fleet.server(address)) else {
+        return false;
+    };
+    let primary = primary.split_whitespace().take(2);
+    server.call(&Vec::from_iter(["REPLICAOF"].into_iter().chain(primary)));
+    true
 }
 
 /// Does what a supervisor and an operator do meanwhile: starts instances that have ended by themselves, and upgrades those that only

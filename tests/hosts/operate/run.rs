@@ -1,6 +1,6 @@
 //! A run: the fleet, its clients, and the steps that are under way. Each begins in the middle of an earlier one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -75,6 +75,8 @@ pub(crate) struct Excuses {
     pub(crate) region_lost_at: Option<u64>,
     /// The nodes were restored from a backup.
     pub(crate) is_restored: bool,
+    /// Groups in which an operator has repaired an append-only file.
+    pub(crate) repaired: BTreeSet<usize>,
     /// Instances that were away, or came back with an old snapshot, by group.
     away: BTreeMap<usize, SocketAddr>,
 }

@@ -276,6 +276,16 @@ impl Server {
         }
     }
 
+    /// Removes a command from its append-only files. The process must not run.
+    pub(crate) fn cut_from_log(&self, command: &str) {
+        for entry in fs::read_dir(self.folder.join("appendonlydir")).into_iter().flatten() {
+            let file = entry.unwrap().path();
+            if file.to_string_lossy().ends_with(".incr.aof") {
+                fs::write(&file, fs::read_to_string(&file).unwrap().replace(command, "")).unwrap();
+            }
+        }
+    }
+
     /// Lets its snapshots fail, or succeed again: a folder is in the way of the file.
     pub(crate) fn block_snapshots(&self, block: bool) {
         let path = self.folder.join("dump.rdb");

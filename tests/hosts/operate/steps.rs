@@ -3,6 +3,7 @@
 mod applies;
 mod clocks;
 mod copies;
+mod disks;
 mod failovers;
 mod hosts;
 mod joined;
@@ -112,6 +113,8 @@ const OF_EVERY_FLEET: &[Step] = &[
     accident("power-cut", 1, restarts::power_cut),
     accident("accepted-loss", 1, outages::wait_runs_out),
     accident("forced-failover", 1, outages::forced_failover),
+    accident("stopped-in-turn", 1, disks::stopped_in_turn),
+    accident("repaired-file", 1, disks::repaired_file),
     accident("mishap", 1, mishaps::strike),
     accident("abandoned-transfer", 1, nodes::abandon_transfer),
     accident("kill-node", 1, nodes::kill_node),

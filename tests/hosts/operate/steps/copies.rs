@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cfgserver_test_support::client::Value;
 
-use super::restarts::forgive_redis_6;
 use crate::moment::within;
 use crate::operate::checks::MISSING;
 use crate::operate::clients::look;
@@ -55,7 +54,6 @@ pub(super) fn too_small(run: &mut Run) {
     server.call(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     server.call(&["CONFIG", "SET", "maxmemory", TOO_SMALL]);
     let away_ms = run.chance.within(0, 8_000);
-    forgive_redis_6(run, (group, primary));
     let evicted = fact(run, replica, "stats", "evicted_keys");
     let has_evicted = |run: &mut Run| {
         fact(run, replica, "stats", "evicted_keys").is_some_and(|keys| keys != "0" && Some(keys) != evicted)

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use super::restarts::forgive_redis_6;
 use crate::network::Host;
 use crate::operate::run::Run;
 
@@ -65,7 +64,6 @@ fn any_host(run: &mut Run) -> Host {
 fn kill_all(run: &mut Run, places: &[(usize, usize)], lasts_ms: u64) {
     let mut killed: Vec<SocketAddr> = Vec::new();
     for (group, member) in places {
-        forgive_redis_6(run, (*group, *member));
         killed.push(run.take_away(*group, *member));
     }
     for (group, member) in places {

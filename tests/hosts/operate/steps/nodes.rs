@@ -8,7 +8,6 @@ use crate::operate::design::SPLIT_POOL;
 use crate::operate::operator;
 use crate::operate::run::Run;
 use crate::operate::steps::mishaps::leader;
-use crate::operate::steps::restarts::forgive_redis_6;
 
 const READY: Duration = Duration::from_secs(60);
 
@@ -44,7 +43,6 @@ pub(super) fn kill_node(run: &mut Run) {
     };
     let (id, name) = (run.fleet.nodes[node].id, run.fleet.groups[group].name.clone());
     run.say(format!("node {id} and the primary of {name} are killed, and away for {away_ms} ms"));
-    forgive_redis_6(run, (group, primary));
     let address = run.take_away(group, primary);
     run.fleet.nodes[node].process.kill();
     run.fleet.groups[group].members[primary].process.kill();

@@ -38,16 +38,6 @@ fn name(run: &Run, (group, member): (usize, usize)) -> String {
     format!("{} at {}", group.name, group.members[member].name())
 }
 
-/// Redis 6.2 that comes back with its last snapshot has as many keys as before, and shows nothing else. If it is back before it counts as
-/// down, it stays the primary without the writes from now on.
-pub(super) fn forgive_redis_6(run: &mut Run, (group, member): (usize, usize)) {
-    let one = &run.fleet.groups[group];
-    if one.members[member].release == Release::Redis6 && one.options.is_empty() {
-        one.members[member].call(&["SAVE"]);
-        run.books.forgiven.insert(group, ms().saturating_sub(REPLICATED_MS));
-    }
-}
-
 /// What clients write to a primary that is back with less is lost with its role. `cfgserver run` must not start such a primary.
 fn forgive_return(run: &mut Run, (group, member): (usize, usize)) {
     let server = &run.fleet.groups[group].members[member];
@@ -87,7 +77,6 @@ pub(super) fn old_snapshot(run: &mut Run) {
     };
     let saved_at = ms();
     run.fleet.groups[group].members[member].call(&["SAVE"]);
-    forgive_redis_6(run, (group, member));
     last(WRITES_MS);
     let who = name(run, (group, member));
     let address = run.take_away(group, member);
@@ -121,7 +110,6 @@ pub(super) fn kill_primary(run: &mut Run) {
     };
     let away_ms = run.chance.within(0, 8_000);
     run.say(format!("the primary of {} is killed, and away for {away_ms} ms", name(run, (group, member))));
-    forgive_redis_6(run, (group, member));
     let address = run.take_away(group, member);
     run.fleet.groups[group].members[member].process.kill();
     run.pass(away_ms);
