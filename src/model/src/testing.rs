@@ -115,6 +115,7 @@ pub fn healthy_info(run_id: &str, role: Role) -> InstanceInfo {
         loaded: LoadedKeys::Unknown,
         aof: AofState::Off,
         aof_bytes: 0,
+        average_ttl_ms: 0,
         aof_base_bytes: 0,
         evicted_keys: 0,
         clients: 1,

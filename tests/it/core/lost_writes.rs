@@ -172,6 +172,30 @@ fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
     wait_known(&cluster, "what was lost is unknown: it was restarted, and has taken 1 write that the primary lacks");
 }
 
+/// The growth of its append-only file shows that the successor has every write.
+#[test]
+fn an_orderly_restart_of_a_busy_primary_leaves_no_entry() {
+    let Some(world) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&world, 1);
+    let mut group = Group::start_with(&world, "alpha", 1, &["appendonly yes"]);
+    assert!(group.members[0].call(&["SET", "key", "first"]).is_ok());
+    cluster.monitor(&group, 60_000);
+    let early = ["SENTINEL", "SET", "alpha", "refused-after-milliseconds", "200"];
+    assert!(cluster.nodes[0].call(&early).is_ok());
+    let old = group.members[0].port;
+    for number in 0..100 {
+        assert!(group.members[0].call(&["SET", "key", &number.to_string()]).is_ok());
+    }
+    _ = group.members[0].try_call(&["SHUTDOWN"]);
+    wait_until("the primary has exited", FAILOVER, || !group.members[0].is_running());
+    group.members[0].kill();
+    wait_until("the replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != old);
+    group.members[0].restart();
+    group.wait_all_follow(cluster.nodes[0].primary_of("alpha"));
+    let entries = cluster.nodes[0].lost_entries();
+    assert!(entries.is_empty(), "{entries:?}");
+}
+
 /// An append-only file has no replication offset, so the nodes cannot always tell what a busy primary had at its end.
 #[test]
 fn the_restart_of_a_busy_primary_is_at_most_one_entry() {

@@ -46,8 +46,9 @@ fn group_add_warns_of_each_mistake_with_its_line_and_still_adds_the_group() {
     let arguments = ["group", "add", "orders", &first, "--set", "auth-pass=secret", "--check-rewrite"];
     let login = format!("{first} cannot log in to {second} as its replica: it has no masterauth");
     let file = format!("{second} cannot rewrite its configuration file");
-    let text = expect(&node, &arguments, 0, &["Added", &login, &file, "\"appendonly yes\""]);
-    assert_eq!(text.matches("Warning: ").count(), 3, "{text}");
+    let text =
+        expect(&node, &arguments, 0, &["Added", &login, &file, "\"appendonly yes\"", "\"repl-diskless-sync-delay 5\""]);
+    assert_eq!(text.matches("Warning: ").count(), 4, "{text}");
 
     node.call(&["CFG", "CHANGES", "RESUME"]);
     wait_until("the drain names the primary", SOON, || {

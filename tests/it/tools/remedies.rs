@@ -155,9 +155,30 @@ fn an_emptied_redis_6_whose_keys_had_ttls_is_reported() {
     let mut primary = Redis::start_program(&lab, &program, &["save 3600 1", "appendonly no"]);
     let _replica = replica_of(&lab, &primary, "");
     assert!(primary.call(&["SET", "cart", "1", "EX", "86400"]).is_ok());
+    wait_until("Redis has estimated the TTL", SOON, || {
+        !primary.call(&["INFO", "keyspace"]).text().contains("avg_ttl=0")
+    });
     must(&node, &["group", "add", "orders", &primary.address().to_string()]);
     wait_for(&node, &["status"], 0, "OK");
     primary.kill();
     primary.restart_empty();
     wait_for(&node, &["lost"], 0, "restarted without its keys");
+    wait_for(&node, &["status", "orders"], 2, "lost writes");
+}
+
+#[test]
+fn a_restart_without_persistence_is_a_problem_unless_the_group_is_a_cache() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    for (name, policy, is_problem) in [("cache", "allkeys-lru", false), ("orders", "noeviction", true)] {
+        let mut primary =
+            Redis::start(&lab, &["appendonly no", "maxmemory 100mb", &format!("maxmemory-policy {policy}")]);
+        assert!(primary.call(&["SET", "cart", "1"]).is_ok());
+        must(&node, &["group", "add", name, &primary.address().to_string()]);
+        primary.kill();
+        primary.restart_empty();
+        wait_for(&node, &["lost", name], 0, "no replica could take over");
+        let (_, status) = node.run(&["status", name]);
+        assert_eq!(status.contains("what was lost"), is_problem, "{status}");
+    }
 }

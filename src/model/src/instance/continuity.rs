@@ -21,6 +21,8 @@ pub struct Continuity {
     pub promoted_at: Option<Instant>,
     /// The last known state of the previous process's append-only file.
     pub former_aof: Option<Arc<AofSample>>,
+    /// Until when the keys of the previous process cannot all have expired: half of their average TTL, which is an estimate.
+    pub former_keys_live_until: Instant,
     /// Whether the previous process last had a replica without an address, such as a keeper.
     pub had_stream_reader: bool,
 }
@@ -37,7 +39,8 @@ pub struct AofSample {
 impl AofSample {
     fn of(info: &InstanceInfo) -> Option<Self> {
         let position = info.position().filter(|_| info.aof_bytes > 0)?;
-        Some(Self { position, bytes: info.aof_bytes, omits_base: info.aof_base_bytes == 0 })
+        let omits_base = info.aof_base_bytes == 0 && info.release.has_aof_base_file();
+        Some(Self { position, bytes: info.aof_bytes, omits_base })
     }
 }
 
@@ -75,9 +78,10 @@ impl Continuity {
     pub fn on_info(&mut self, before: Option<(&InstanceInfo, Instant)>, info: &InstanceInfo, now: Instant) {
         match before {
             None => self.ready_at = now.minus(info.uptime_s.saturating_mul(1_000)),
-            Some((before, _)) if before.run_id != info.run_id => {
+            Some((before, read_at)) if before.run_id != info.run_id => {
                 (self.ready_at, self.promoted_at) = (now, None);
                 self.former_aof = AofSample::of(before).map(Arc::new);
+                self.former_keys_live_until = read_at.plus(before.average_ttl_ms / 2);
                 self.had_stream_reader = before.acking_replicas.anonymous > 0;
                 self.streamed.take_if(|_| before.role == Role::Primary);
             }

@@ -84,6 +84,11 @@ impl ServerRelease {
         !self.is_at_least((7, 0), (0, 0))
     }
 
+    /// Whether the append-only file is a folder, with a base file of its own.
+    pub(crate) fn has_aof_base_file(&self) -> bool {
+        self.is_at_least((7, 0), (0, 0))
+    }
+
     /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7.
     pub fn applies_minimum_to_scripts(&self) -> bool {
         let patch = self.version().split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok());

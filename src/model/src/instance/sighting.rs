@@ -121,6 +121,8 @@ pub struct InstanceInfo {
     pub keys: u64,
     /// Number of keys with a TTL.
     pub volatile_keys: u64,
+    /// The highest `avg_ttl` of a database. Only a primary estimates it.
+    pub average_ttl_ms: DurationMs,
     /// Number of keys in the dataset that the instance last loaded.
     pub loaded: LoadedKeys,
     /// `rdb_changes_since_last_save`; 0 if absent.

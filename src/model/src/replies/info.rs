@@ -75,6 +75,7 @@ struct RawInfoFields {
     loading: bool,
     keys: u64,
     volatile_keys: u64,
+    average_ttl_ms: u64,
     has_log: Option<bool>,
     aof_base_size: Option<u64>,
     aof_bytes: u64,
@@ -191,6 +192,7 @@ impl RawInfoFields {
             self.capacity.last_database = self.capacity.last_database.max(number(&key["db".len()..]));
             self.keys = self.keys.saturating_add(count("keys="));
             self.volatile_keys = self.volatile_keys.saturating_add(count("expires="));
+            self.average_ttl_ms = self.average_ttl_ms.max(count("avg_ttl="));
         } else if is_numbered(key, "slave")
             && self.replicas.len() + self.named_replicas.len() < REPLICA_LINES_MAX
             && let Some((host, port, offset)) = replica_line(value)
@@ -276,6 +278,7 @@ impl RawInfoFields {
             loading: self.loading,
             keys: self.keys,
             volatile_keys: self.volatile_keys,
+            average_ttl_ms: self.average_ttl_ms,
             loaded,
             unsaved_changes: self.unsaved_changes.unwrap_or_default(),
             aof,

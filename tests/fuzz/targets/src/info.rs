@@ -158,6 +158,7 @@ fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
         },
         keys: total("keys="),
         volatile_keys: total("expires="),
+        average_ttl_ms: lines.numbered("db").into_iter().filter_map(|line| count(line, "avg_ttl=")).max().unwrap_or(0),
         loaded: loaded(&lines, total("keys=")),
         uptime_s: lines.number("uptime_in_seconds"),
         memory: MemorySizes {

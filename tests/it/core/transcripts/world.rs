@@ -709,6 +709,7 @@ impl TranscriptNode {
             loaded: LoadedKeys::Unknown,
             aof: AofState::Off,
             aof_bytes: 0,
+            average_ttl_ms: 0,
             aof_base_bytes: 0,
             evicted_keys: 0,
             clients: 1,

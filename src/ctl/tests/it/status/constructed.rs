@@ -191,7 +191,7 @@ impl ConstructedFleet {
             };
             if lost == group.primary {
                 let (successor, _) = group.replicas().next().unwrap();
-                self.replace(&group, *successor, ago_ms - DOWN_AFTER_MS - 100);
+                self.replace(&group, *successor, ago_ms - DOWN_AFTER_MS - 100, None);
                 self.see_group(group.id);
             }
             let died_at = self.now.minus(ago_ms);
@@ -252,7 +252,7 @@ impl ConstructedFleet {
         }
     }
 
-    fn open(&mut self, group: &Group, candidate: Address, ago_ms: DurationMs) {
+    fn open(&mut self, group: &Group, candidate: Address, ago_ms: DurationMs, gap_ms: Option<DurationMs>) {
         self.done_before(
             ago_ms,
             Command::OpenFailover {
@@ -264,14 +264,22 @@ impl ConstructedFleet {
                 candidate,
                 run_id: run_id(candidate),
                 check: Default::default(),
-                gap_ms: None,
+                gap_ms,
             },
         );
     }
 
-    fn replace(&mut self, group: &Group, successor: Address, ago_ms: DurationMs) {
+    /// A failover has just promoted a replica that lacked the writes of so many milliseconds.
+    pub(super) fn accept_gap(&mut self, name: &str, gap_ms: DurationMs) {
+        let group = self.group(name);
+        self.done(Command::Raise { level: LEVEL });
+        self.replace(&group, *group.replicas().next().unwrap().0, 1, Some(gap_ms));
+        self.see_group(group.id);
+    }
+
+    fn replace(&mut self, group: &Group, successor: Address, ago_ms: DurationMs, gap_ms: Option<DurationMs>) {
         let id = group.id;
-        self.open(group, successor, ago_ms);
+        self.open(group, successor, ago_ms, gap_ms);
         let opened = self.state.group(id).unwrap().clone();
         let proof = SwitchProof { run_id: run_id(successor), lineage: Some(lineage(id)), fork: None };
         self.done_before(
@@ -321,13 +329,13 @@ impl ConstructedFleet {
             run_id: None,
         };
         self.done(Command::Raise { level: LEVEL });
-        self.done(Command::LoseWrites { group: group.id, lost });
+        self.done_before(1, Command::LoseWrites { group: group.id, lost });
     }
 
     /// A failover was given up so many milliseconds ago, because the primary was back.
     pub(super) fn give_up(&mut self, name: &str, ago_ms: DurationMs) {
         let group = self.group(name);
-        self.open(&group, *group.replicas().next().unwrap().0, ago_ms);
+        self.open(&group, *group.replicas().next().unwrap().0, ago_ms, None);
         let Group { version: on, epoch, .. } = *self.group(name);
         self.done_before(
             ago_ms,

@@ -504,6 +504,15 @@ fn a_known_loss_is_a_problem_in_every_view_and_a_doubt_in_none() {
 }
 
 #[test]
+fn a_gap_that_a_failover_has_accepted_is_a_problem() {
+    let mut fleet = fleet();
+    fleet.accept_gap("orders-server001", 20_000);
+    let status = fleet.status();
+    assert_eq!(kinds(&status), ["lost-writes"]);
+    assert!(status.problems[0].text.contains("had missed at least the last 20 s"), "{:?}", status.problems);
+}
+
+#[test]
 fn what_a_failover_lost_or_gave_up_is_a_problem_as_long_as_its_alert_fires() {
     let mut lossy = fleet();
     lossy.lose_writes("orders-server001", 9 * 60_000);

@@ -1,8 +1,8 @@
 //! Detects writes that a restart has lost, by the offsets and key counts that this node sampled before it.
 
 use cfgserver_model::{
-    AofState, Fork, GETACK_BYTES, Group, InstanceInfo, KeyCount, LoadedKeys, PING_BYTES, ReplicationPosition, Sighting,
-    Switch,
+    AofState, Fork, GETACK_BYTES, Group, InstanceInfo, KeyCount, LoadedKeys, PING_BYTES, ReplicationPosition, Role,
+    Sighting, Switch,
 };
 use cfgserver_state::{HistoryEvent, State};
 
@@ -55,7 +55,11 @@ pub fn is_proven_lossless(
         return false;
     };
     // A failover comes before down-after only if a replica was connected to the end.
-    let was_early = record.outage_ms.is_some_and(|ms| ms < group.config.effective_down_after_ms());
+    let was_early = match record.outage_ms {
+        Some(ms) => ms < group.config.effective_down_after_ms(),
+        // The primary was never silent for that long: its `redis.conf` has restarted it as a replica.
+        None => restarted.is_some_and(|info| info.role == Role::Replica),
+    };
     if !switch.automatic || !was_early || record.lost.is_some() {
         return false;
     }
@@ -111,7 +115,7 @@ pub(crate) fn source_lacks(facts: &Facts<'_>, primary: &MemberFacts<'_>, master:
 pub(crate) enum Shortfall {
     AllKeys,
     Writes,
-    /// Only keys with a TTL. Nothing shows whether they have expired, and the replicas are about to drop them.
+    /// Only keys with a short TTL. Nothing shows whether they have expired, and the replicas are about to drop them.
     VolatileKeys,
 }
 
@@ -126,7 +130,8 @@ pub(crate) fn shortfall(facts: &Facts<'_>, suspect: &SuspectPrimary) -> Option<S
     let last = samples.last()?;
     match suspect.began_with {
         InitialData::LastingAtMost(loaded) if primary.record.non_empty && last.keys > loaded => {
-            if lasting_keys(last) <= loaded {
+            let may_have_expired = facts.now >= facts.sighting(primary.address)?.continuity.former_keys_live_until;
+            if lasting_keys(last) <= loaded && may_have_expired {
                 return Some(Shortfall::VolatileKeys);
             }
             return Some(if loaded == 0 { Shortfall::AllKeys } else { Shortfall::Writes });
@@ -185,7 +190,6 @@ fn has_loaded_too_few_keys(info: &InstanceInfo, samples: &[KeyCount]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use cfgserver_model::Role;
     use cfgserver_model::testing::healthy_info;
 
     use super::*;

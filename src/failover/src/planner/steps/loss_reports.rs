@@ -82,7 +82,7 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
         _ if is_cache(builder, primary) => "it is a cache without persistence that was restarted",
         Shortfall::AllKeys => WriteLoss::EMPTIED,
         Shortfall::Writes => WriteLoss::SHRUNK,
-        Shortfall::VolatileKeys => "it restarted without keys that may have expired",
+        Shortfall::VolatileKeys => "it was restarted without its keys, which may have expired",
     };
     let mut why = format!("{what}, and no replica could take over");
     let was_kept = builder.sighting(primary).is_some_and(|seen| seen.continuity.had_stream_reader);

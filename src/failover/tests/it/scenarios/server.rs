@@ -359,6 +359,7 @@ impl Server {
             loaded: self.loaded,
             aof: if self.disk == Disk::AppendOnly { AofState::InUse } else { AofState::Off },
             aof_bytes: 0,
+            average_ttl_ms: 0,
             aof_base_bytes: 0,
             evicted_keys: self.evicted_keys,
             clients: 1,
