@@ -140,6 +140,10 @@ pub(crate) enum Fact {
         asked_at: u64,
     },
     Overwritten(Overwritten),
+    /// An operator has sent `REPLICAOF` to an instance.
+    ByHand {
+        server: Index,
+    },
     /// An instance that clients were told is the primary has accepted a write.
     WriteAccepted {
         server: Index,

@@ -12,7 +12,7 @@
 //! | 8 a successor needs nothing but the log and the world | `well`, `same_state` |
 //! | 9 identity | `foreign`, `trusted` |
 //! | 10 never promoted | `promotion`, `synced`, `chosen`, `old_data`, `most_history`, `kept` |
-//! | 11 repair is careful | `last_copy`, `addresses`, `parallel` |
+//! | 11 repair is careful | `last_copy`, `on_disk`, `wiped`, `addresses`, `parallel` |
 //! | 12 the old primary is fenced | `fenced`, `paused`, `coordinated` |
 //! | 13 observation is local | no file: what a node shows without a majority is asked of real processes |
 //! | 14 a stalled node does not judge | `window` |
@@ -35,6 +35,7 @@ mod confirmed;
 mod coordinated;
 mod discarded;
 mod drained;
+mod evidence;
 mod exemptions;
 mod fence;
 mod fenced;
@@ -52,6 +53,7 @@ mod members;
 mod most_history;
 mod moved;
 mod old_data;
+mod on_disk;
 mod one_candidate;
 mod one_writer;
 mod parallel;
@@ -72,13 +74,15 @@ mod trusted;
 mod well;
 mod whole;
 mod window;
+mod wiped;
 mod writable;
 
 pub(crate) use confirmed::RECOVERIES;
 pub(crate) use identity::is_reported;
+pub(crate) use on_disk::ACCEPTED_LOSS;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
-pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
+pub(crate) use scene::{InfoReply, Listener, NodeScene, ProxyScene, Received, Scene, leader};
 pub(crate) use well::lawful_wait_ms;
 
 use crate::fact::Fact;
@@ -119,6 +123,8 @@ impl Invariants {
                 Box::<lease::Lease>::default(),
                 Box::<foreign::Foreign>::default(),
                 Box::<last_copy::LastCopy>::default(),
+                Box::<on_disk::OnDisk>::default(),
+                Box::<wiped::Wiped>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<cancel::Cancel>::default(),
                 Box::<brake::Brake>::default(),
@@ -159,6 +165,8 @@ impl Invariants {
                 Box::<lease::Lease>::default(),
                 Box::<foreign::Foreign>::default(),
                 Box::<last_copy::LastCopy>::default(),
+                Box::<on_disk::OnDisk>::default(),
+                Box::<wiped::Wiped>::default(),
                 Box::<synced::Synced>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<paused::Paused>::default(),

@@ -7,7 +7,7 @@ use crate::groups;
 use crate::record::Story;
 use crate::redis::{Index, Workload};
 use crate::runner::{History, Run};
-use crate::settings::{GroupSettings, Settings, Workloads};
+use crate::settings::{AcceptLoss, GroupSettings, Settings, Workloads};
 use crate::world::Simulation;
 use crate::world::setup::make_spares;
 
@@ -85,8 +85,15 @@ fn group(replicas: u64) -> Settings {
         strict: false,
         observe: false,
     };
-    let workloads =
-        Workloads { workload: Workload::Growing, saves: true, has_names: false, accept_loss_after_ms: Some(5_000) };
+    let workloads = Workloads {
+        workload: Workload::Growing,
+        saves: true,
+        has_names: false,
+        accept_loss: AcceptLoss::AfterMs(5_000),
+        rewrites_config: true,
+        save_every_ms: None,
+        delays_full_sync: false,
+    };
     Settings {
         groups: vec![group],
         workloads: Some(workloads),
@@ -268,6 +275,7 @@ impl Simulation {
 
     fn stop(&mut self, who: Index) {
         self.says(format!("{} crashes", self.name(who)));
+        self.core.note_service(who);
         self.core.fleet.stop(who, self.core.now);
     }
 

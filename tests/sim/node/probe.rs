@@ -12,7 +12,7 @@ use super::Node;
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};
 use crate::fact::Fact;
-use crate::invariants::Received;
+use crate::invariants::{InfoReply, Received};
 use crate::redis::{Index, Owner};
 
 type Place = (GroupId, Address);
@@ -247,6 +247,11 @@ impl Node {
         let reply = match answer {
             ProbeAnswer::Info(info) => {
                 probe.received.info = Some((core.now, info.clone()));
+                if let Some((server, _)) = probe.connections[slot as usize].and_then(|known| known.end) {
+                    let term = Some(self.view.term).filter(|_| core.log.led && core.log.leader == Some(self.id));
+                    let reply = InfoReply { at: core.now, node: self.id, term, info: info.clone() };
+                    core.replies.entry(server).or_default().push(reply);
+                }
                 return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, info));
             }
             ProbeAnswer::Setting(request, reply) => {
