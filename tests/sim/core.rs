@@ -2,10 +2,10 @@
 //! that invariants look at.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, InstanceInfo, NodeId};
+use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId};
 use cfgserver_test_support::chance::Chance;
 
 use crate::digest::Digest;
@@ -37,6 +37,8 @@ pub(crate) struct Core {
     pub(crate) facts: Vec<Fact>,
     /// The replies to INFO that have reached a node, by instance.
     pub(crate) replies: BTreeMap<Index, Vec<InfoReply>>,
+    /// The groups whose leader has last decided to wait for writes on a disk.
+    pub(crate) waiting_for_disks: BTreeSet<GroupId>,
     /// Of all committed entries and orders, with their times.
     pub(crate) decisions: Digest,
     next_serial: u64,
@@ -65,6 +67,7 @@ impl Core {
             story,
             facts: Vec::new(),
             replies: BTreeMap::new(),
+            waiting_for_disks: BTreeSet::new(),
             decisions: Digest::default(),
             next_serial: 0,
             changed_at: START,

@@ -35,6 +35,12 @@ pub(crate) enum Fact {
         /// The state that the leader had applied.
         applied: Arc<State>,
     },
+    /// A leader decides that a failover waits for writes on a disk.
+    WaitsForDisk {
+        group: GroupId,
+        /// The state that the leader had applied.
+        applied: Arc<State>,
+    },
     /// Planned work begins to move a primary.
     PlannedMove {
         group: GroupId,

@@ -23,7 +23,7 @@
 //! (`removed`); every switch is in the history (`history`); what proxies route by is the same everywhere, and moves no key
 //! (`topology`, `keys`); planned work takes no last copy, waits when it is told to, and ends (`drained`); instances that join a
 //! group lose only data that was given up (`discarded`), a group keeps its copies while they come and go (`members`), and those
-//! that have left stay away (`left`), a split of a group loses no write (`split`), and a keeper mixes no histories (`prefix`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
+//! that have left stay away (`left`), a split of a group loses no write (`split`), and a keeper mixes no histories (`prefix`); only writes on a disk need an operator (`needed`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
 
 mod acknowledged;
 mod addresses;
@@ -52,6 +52,7 @@ mod maintenance;
 mod members;
 mod most_history;
 mod moved;
+mod needed;
 mod old_data;
 mod on_disk;
 mod one_candidate;
@@ -79,6 +80,7 @@ mod writable;
 
 pub(crate) use confirmed::RECOVERIES;
 pub(crate) use identity::is_reported;
+pub(crate) use needed::{MEMBER_IS_HELD, WAITS_FOR_DISK};
 pub(crate) use on_disk::ACCEPTED_LOSS;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
@@ -125,6 +127,7 @@ impl Invariants {
                 Box::<last_copy::LastCopy>::default(),
                 Box::<on_disk::OnDisk>::default(),
                 Box::<wiped::Wiped>::default(),
+                Box::<needed::Needed>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<cancel::Cancel>::default(),
                 Box::<brake::Brake>::default(),
@@ -167,6 +170,7 @@ impl Invariants {
                 Box::<last_copy::LastCopy>::default(),
                 Box::<on_disk::OnDisk>::default(),
                 Box::<wiped::Wiped>::default(),
+                Box::<needed::Needed>::default(),
                 Box::<synced::Synced>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<paused::Paused>::default(),
@@ -181,6 +185,7 @@ impl Invariants {
         let mut rules: Vec<Box<dyn Invariant>> = vec![
             Box::new(confirmed::Confirmed::new(mode)),
             Box::<whole::Whole>::default(),
+            Box::<needed::Needed>::default(),
             Box::<writable::Writable>::default(),
             Box::<lease::Lease>::default(),
             Box::<well::Well>::default(),

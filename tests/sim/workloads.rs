@@ -1,9 +1,10 @@
 //! The simulator of workloads: that of groups, with queues, expiring keys, instances without persistence, host names whose addresses are
 //! reused, and restores of the nodes from a backup. The seed picks one of the three [modes](Mode).
 
+use crate::clients::{HELD_ATTACHED, HELD_PROMOTED, WAIT_ENDED};
 use crate::faults::{GROUP_RESTART_KINDS, HISTORIES, Mode, PRIMARY_RESTARTS_INSIDE, WORKLOAD_KINDS};
 use crate::groups;
-use crate::invariants::{ACCEPTED_LOSS, Invariants};
+use crate::invariants::{ACCEPTED_LOSS, Invariants, MEMBER_IS_HELD, WAITS_FOR_DISK};
 use crate::runner::{Share, Simulator};
 use crate::settings::Settings;
 use crate::world::Simulation;
@@ -31,6 +32,11 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
 fn goals() -> Vec<&'static str> {
     let situations = [
         ACCEPTED_LOSS,
+        HELD_ATTACHED,
+        HELD_PROMOTED,
+        MEMBER_IS_HELD,
+        WAITS_FOR_DISK,
+        WAIT_ENDED,
         "a full resync is delayed",
         "a last copy is overwritten",
         "a save point is due",

@@ -2,7 +2,7 @@
 
 use cfgserver_test_support::chance::Chance;
 
-use super::Mode;
+use super::{Fault, Mode};
 use crate::groups;
 use crate::record::Story;
 use crate::redis::{Index, Workload};
@@ -69,7 +69,24 @@ pub(crate) const HISTORIES: &[History] = &[
             play(settings, timing, story, restarts_twice)
         },
     },
+    History {
+        name: "pair-stopped-in-turn",
+        fails_with: None,
+        run: |timing, story| play(with_defaults(group(1)), timing, story, stopped_in_turn),
+    },
+    History {
+        name: "flush-cut-from-the-file",
+        fails_with: None,
+        run: |timing, story| play(with_defaults(group(1)), timing, story, file_is_repaired),
+    },
 ];
+
+/// Gives a group append-only files, and no setting that accepts a loss.
+fn with_defaults(mut settings: Settings) -> Settings {
+    settings.appends = true;
+    settings.workloads.iter_mut().for_each(|workloads| workloads.accept_loss = AcceptLoss::Unset);
+    settings
+}
 
 /// One healthy group on Redis 7 with snapshots, whose clients keep adding keys.
 fn group(replicas: u64) -> Settings {
@@ -251,6 +268,40 @@ fn restarts_twice(world: &mut Simulation) -> Outcome {
     world.wait(500)?;
     world.start(A0);
     world.wait_for_primary(A1)
+}
+
+/// The replica stops three seconds before the primary, which the usual interval of INFO would not show. The nodes restart too, and the
+/// primary starts late. It must still be the primary then.
+fn stopped_in_turn(world: &mut Simulation) -> Outcome {
+    world.wait(5_000)?;
+    world.stop(A1);
+    world.wait(3_000)?;
+    world.stop(A0);
+    world.wait(2_000)?;
+    world.fault(Fault::AllNodesCrash);
+    world.start(A1);
+    world.wait(25_000)?;
+    world.start(A0);
+    world.wait_for_primary(A0)?;
+    world.wait_until(|world| world.has_one_stream(0))
+}
+
+/// A client deletes all keys. An operator stops the primary, cuts the `FLUSHALL` from its append-only file, and starts it after the
+/// failover. Its keys must last until an operator decides.
+fn file_is_repaired(world: &mut Simulation) -> Outcome {
+    world.wait(15_000)?;
+    let (keys, offset) = (world.core.fleet.keys(A0), world.core.fleet.position(A0).1);
+    world.core.fleet.flush(A0, world.core.now);
+    world.wait(500)?;
+    world.stop(A0);
+    world.core.fleet.repair_file(A0, offset);
+    world.wait_for_primary(A1)?;
+    world.start(A0);
+    world.wait(20_000)?;
+    if world.core.fleet.servers[A0].was_overwritten {
+        return Err(format!("the {keys} keys of the repaired file are gone"));
+    }
+    Ok(())
 }
 
 impl Simulation {

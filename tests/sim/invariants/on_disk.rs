@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::planner::FleetLookup;
+use cfgserver_model::settings::ACCEPT_LOSS_AFTER;
 use cfgserver_model::{EventKind, Group, GroupId};
 use cfgserver_protocol::Write;
-use cfgserver_state::Command;
+use cfgserver_state::{Command, SettingSource, State};
 
 use super::evidence::Evidence;
+use super::well::is_managed;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
 use crate::redis::{Acknowledged, Overwritten};
@@ -94,7 +96,7 @@ impl OnDisk {
             return Ok(());
         };
         let is_since = |times: &BTreeMap<GroupId, u64>| times.get(&group.id).is_some_and(|at| *at >= oldest.at);
-        if is_since(&self.accepted_at) || accepts_losses(group) {
+        if is_since(&self.accepted_at) || accepts_losses(&state, group) {
             scene.judges(ACCEPTED_LOSS);
             return Ok(());
         }
@@ -117,7 +119,8 @@ impl OnDisk {
 }
 
 /// Whether an operator has chosen settings under which the nodes give up writes, or do not protect them.
-pub(super) fn accepts_losses(group: &Group) -> bool {
-    let config = &group.config;
-    config.accept_loss_after_ms.is_some_and(|ms| ms != 120_000) || !super::well::is_managed(group)
+fn accepts_losses(state: &State, group: &Group) -> bool {
+    let has_limit = group.config.accept_loss_after_ms.is_some()
+        && state.source(group, &ACCEPT_LOSS_AFTER) != SettingSource::BuiltIn;
+    has_limit || !is_managed(group)
 }

@@ -30,7 +30,7 @@ impl Fleet {
         }
         server.running = false;
         server.rewrites = 0;
-        server.stopped_at = now;
+        (server.stopped_at, server.stopped_with) = (now, (server.lineage, server.offset));
         server.hung_until = 0;
         (server.replica, server.awaits_copy_from) = (Replica::Down, None);
         server.link_lost_at = server.link_lost_at.or(Some(now));
@@ -81,6 +81,13 @@ impl Fleet {
         if server.saves && !server.appends && !server.running {
             self.cut_files(who, saved);
         }
+    }
+
+    /// An operator cuts the append-only file of a stopped instance at an offset.
+    pub(crate) fn repair_file(&mut self, who: Index, offset: u64) {
+        self.servers[who].saved_offset = 0;
+        self.cut_files(who, offset);
+        self.servers[who].is_repaired = true;
     }
 
     /// A stopped instance loses its disk.

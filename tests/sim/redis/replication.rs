@@ -351,7 +351,7 @@ impl Fleet {
         let keys = self.content_at((copy.lineage, copy.offset)).keys.count();
         let server = &mut self.servers[who];
         server.offset = copy.offset;
-        (server.loaded_keys, server.found_file) = (keys, true);
+        (server.loaded_keys, server.found_file, server.is_repaired) = (keys, true, false);
         server.note_snapshot((copy.lineage, copy.offset), keys, now);
         server.last_full_sync = Some((copy.lineage, copy.offset));
         server.is_stranger &= copy.home == server.home && server.ordered_to_follow_at.is_none();

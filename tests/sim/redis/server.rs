@@ -32,6 +32,10 @@ pub(crate) struct Server {
     pub(crate) started_at: u64,
     /// When its last process ended.
     pub(crate) stopped_at: u64,
+    /// The end of the data that it had then.
+    pub(crate) stopped_with: Position,
+    /// An operator has cut the last writes from its append-only file, to get back the keys that they had deleted.
+    pub(crate) is_repaired: bool,
     pub(crate) hung_until: u64,
     pub(crate) loading_until: u64,
     pub(crate) paused_until: u64,
@@ -203,6 +207,8 @@ impl Server {
             starts: 1,
             started_at: 0,
             stopped_at: 0,
+            stopped_with: (lineage, 0),
+            is_repaired: false,
             found_file: true,
             hung_until: 0,
             loading_until: 0,

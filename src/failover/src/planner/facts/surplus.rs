@@ -3,6 +3,7 @@
 //!
 //! The judgement rests on the record and the member's own INFO, so that every leader, and the check before each order, agrees.
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{
     AofState, Cutoff, Group, GroupMode, InstanceInfo, KeyCount, Member, ORDINARY_PART, StaleReason, has_writes_between,
@@ -22,7 +23,7 @@ pub(crate) fn surplus(group: &Group, record: &Member, info: &InstanceInfo) -> Op
     let cutoff = record.cutoff.filter(|_| group.config.mode == GroupMode::Manage && !record.ephemeral)?;
     let has_restarted = record.was_restarted(info) || record.old == Some(StaleReason::Restarted);
     let has_resynced = Link::of(info).has_replicated();
-    if !has_restarted || has_resynced || info.loading || info.keys == 0 {
+    if !has_restarted || has_resynced || info.loading || info.keys == 0 || defects::is_on(Mutation::SurplusOverwritten) {
         return None;
     }
     let has_aof = info.aof != AofState::Off;

@@ -4,6 +4,7 @@
 //!
 //! Unless a user has set that limit, no timer gives up a write that is known to be on a disk.
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::settings::ACCEPT_LOSS_AFTER;
 use cfgserver_model::{Address, DurationMs, GroupConfig, Instant, Member, Timestamp, Verdict};
 
@@ -93,7 +94,7 @@ fn holder_of_missing_write(
     replica: &MemberFacts<'_>,
     grade: DataGrade,
 ) -> Option<Address> {
-    if !keeps_writes_on_disks(facts, replica) {
+    if !keeps_writes_on_disks(facts, replica) || defects::is_on(Mutation::DiskNotAwaited) {
         return None;
     }
     let mut awaited = instances_with_more(facts, purpose, replica, grade).into_iter();

@@ -4,6 +4,7 @@
 //!   [repair](super::repair) or a failover attaches them again.
 //! - A member with a [surplus](crate::planner::facts::surplus) stays disconnected until an operator decides.
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{DurationMs, Failover, GroupMode, Instant};
 
 use crate::planner::facts::ended_process::NOTICE_MS;
@@ -21,7 +22,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if group.config.mode == GroupMode::Observe || group.failover.as_ref().is_some_and(Failover::is_undecided) {
         return;
     }
-    let ended_at = exposed_since(facts);
+    let ended_at = exposed_since(facts).filter(|_| !defects::is_on(Mutation::ReplicasLeftExposed));
     for replica in facts.replicas().filter(|replica| facts.is_connected(replica.address)) {
         if replica.identity.is_held() {
             hold(builder, replica);
