@@ -352,7 +352,10 @@ impl Node {
     /// Returns whether the probes of the group go by something else now.
     fn probe_wants(&mut self, core: &mut Core, place: Place, action: ProbeAction) -> bool {
         match action {
-            ProbeAction::Publish(sighting, change) => {
+            ProbeAction::Publish(mut sighting, change) => {
+                // A real node learns this from its access check, which is not simulated.
+                let server = core.server_at(place.1).filter(|_| sighting.last_info.is_some());
+                sighting.delays_full_sync = server.is_some_and(|who| core.fleet.servers[who].delays_full_sync);
                 self.seen.0.entry(place.0).or_default().insert(place.1, sighting);
                 if change == SightingChange::Significant {
                     self.leader_dirty(core, place.0);

@@ -273,6 +273,8 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
                 old: None,
                 promoted: false,
                 ephemeral: false,
+                missed: None,
+                cutoff: None,
                 files: (!server.no_config_command).then(|| {
                     Arc::new(InstanceFiles {
                         config_file: (!server.no_config_file).then(|| server.config_file().into()),
