@@ -77,14 +77,15 @@ pub use group::{
 pub use histogram::Histogram;
 pub use history::lineage::Lineage;
 pub use history::lost_writes::{
-    ConfirmedLoss, Fork, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, WriteLoss,
+    ConfirmedLoss, Fork, GETACK_BYTES, KeeperLostWritesFile, LossCount, LostWrites, NodeLostWritesFile, PING_BYTES,
+    WriteLoss,
 };
 pub use history::stream::StreamHistory;
 pub use history::switch::Switch;
-pub use history::timeline::{PING_BYTES, Relation, ReplicationPosition, Timelines, has_writes_between};
+pub use history::timeline::{Relation, ReplicationPosition, Timelines, has_writes_between};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};
-pub use instance::continuity::Continuity;
+pub use instance::continuity::{AofSample, Continuity};
 pub use instance::dispute::{Dispute, Disputes, InstanceKey};
 pub use instance::key_counts::{KeyCount, KeyCounts};
 pub use instance::login::InstanceConnectInfo;
@@ -92,7 +93,7 @@ pub use instance::missing_keys::{MissingKeys, ORDINARY_PART, has_dropped_keys};
 pub use instance::permission::{InstanceAccess, RequiredCommand};
 pub use instance::replication_trend::{FullSyncRequest, ReplicationCounts, ReplicationTrend, Unlinked};
 pub use instance::server_release::{AtomicMigrationProtocol, ServerRelease};
-pub use instance::setup::{InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
+pub use instance::setup::{FullSyncSettings, InstanceSetup, InstanceSetups, LoginFault, ReplicationLogin, SetupFault};
 pub use instance::sighting::{
     Capacity, FullSyncProgress, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
     Sighting, Verdict, VoteKey,

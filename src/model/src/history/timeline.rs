@@ -14,11 +14,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Fork, Group, InstanceInfo, Lineage, Role};
-
-/// Size of a PING in the replication stream. No command that deletes all keys has a multiple of
-/// this size.
-pub const PING_BYTES: u64 = 14;
+use crate::{Fork, Group, InstanceInfo, Lineage, PING_BYTES, Role};
 
 /// Whether a stream has more than its periodic `PING`s between two offsets.
 pub fn has_writes_between(from: u64, to: u64) -> bool {

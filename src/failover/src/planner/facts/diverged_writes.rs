@@ -10,7 +10,7 @@ use crate::planner::durations::LONG_AGO_MS;
 use crate::planner::facts::history::{FormerStream, Kinship};
 
 /// The reason given when diverged writes are unknown because the process is gone.
-pub(crate) const RESTARTED: &str = "it was restarted";
+const RESTARTED: &str = "it was restarted";
 
 /// The writes that exist only on one stray or former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
