@@ -40,8 +40,9 @@ impl Simulation {
             lines.extend(self.stage().complaint(group));
             self.core.tell("status", || format!("{lines:?}"));
             if let Some(address) = self.held_member(group) {
-                let about_it = lines.iter().find(|line| line.contains(&format!("--to {address}")));
-                self.release(group, about_it.map_or("", String::as_str));
+                let mut parts = lines.iter().flat_map(|line| line.split("; "));
+                let about_it = parts.find(|part| part.contains(&format!("--to {address}")));
+                self.release(group, about_it.unwrap_or_default());
             } else if self.waits_for_disk(group) {
                 self.core.coverage.mark(WAIT_ENDED);
                 self.follow_advice(group.name.as_str(), &lines.join("\n"));

@@ -70,6 +70,11 @@ pub(crate) const HISTORIES: &[History] = &[
         },
     },
     History {
+        name: "emptied-primary-restarts-again",
+        fails_with: Some("the last copy on a disk is kept"),
+        run: |timing, story| play(with_defaults(group(1)), timing, story, emptied_primary_restarts_again),
+    },
+    History {
         name: "pair-stopped-in-turn",
         fails_with: None,
         run: |timing, story| play(with_defaults(group(1)), timing, story, stopped_in_turn),
@@ -268,6 +273,21 @@ fn restarts_twice(world: &mut Simulation) -> Outcome {
     world.wait(500)?;
     world.start(A0);
     world.wait_for_primary(A1)
+}
+
+/// While its replica is stopped, the primary restarts without its files, takes writes, and restarts with those. Only its first process
+/// showed that it had loaded nothing, and the replica is back only for the second.
+fn emptied_primary_restarts_again(world: &mut Simulation) -> Outcome {
+    world.wait(8_000)?;
+    world.stop(A1);
+    world.wait(200)?;
+    world.stop(A0);
+    world.core.fleet.start(A0, false, LOAD_MS, world.core.now);
+    world.wait(10_000)?;
+    world.stop(A0);
+    world.start(A1);
+    world.start(A0);
+    world.wait(5_000)
 }
 
 /// The replica stops three seconds before the primary, which the usual interval of INFO would not show. The nodes restart too, and the

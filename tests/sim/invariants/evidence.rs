@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{AofState, Group, GroupId, InstanceInfo, NodeId, Role};
+use cfgserver_model::{AofState, FailoverKind, Group, GroupId, InstanceInfo, NodeId, Role};
 use cfgserver_state::Command;
 
 use super::exemptions::KNOWN_MS;
 use super::{InfoReply, Scene, leader};
 use crate::fact::Fact;
-use crate::redis::{Acknowledged, Fleet, Index, Overwritten, Position};
+use crate::redis::{Acknowledged, Fleet, Index, Overwritten, Position, Server};
 
 #[derive(Default)]
 pub(super) struct Evidence {
     /// The last write that each failover was known to leave on a disk.
-    left_behind: Vec<(Acknowledged, NodeId)>,
+    left_behind: Vec<(Acknowledged, NodeId, FailoverKind)>,
     /// When an operator last made the nodes forget what they knew of a group.
     forgotten_at: BTreeMap<GroupId, u64>,
 }
@@ -26,9 +26,9 @@ pub(super) struct Evidence {
 impl Evidence {
     pub(super) fn note(&mut self, scene: &dyn Scene, fact: &Fact) {
         match fact {
-            Fact::Opening { node, group, candidate, .. } => {
+            Fact::Opening { node, group, kind, candidate, .. } => {
                 let write = scene.fleet().at(*candidate).and_then(|who| self.shown_lack(scene, *node, *group, who));
-                self.left_behind.extend(write.map(|write| (write, *node)));
+                self.left_behind.extend(write.map(|write| (write, *node, *kind)));
             }
             Fact::Committed { command, before, after, .. } => {
                 let is_reset = matches!(command.as_ref(), Command::Reset { .. });
@@ -46,11 +46,16 @@ impl Evidence {
     pub(super) fn against(&self, scene: &dyn Scene, group: &Group, overwritten: &Overwritten) -> Option<String> {
         let lost = &overwritten.last_copies_on_disk;
         let is_lost = |write: &Acknowledged| lost.iter().any(|other| other.end == write.end);
-        if let Some((_, node)) = self.left_behind.iter().find(|(write, _)| is_lost(write)) {
-            return Some(format!("node {node} had seen one of them before its failover"));
-        }
         let (fleet, first) = (scene.fleet(), lost.first()?);
         let server = &fleet.servers[overwritten.who];
+        // An emptied primary is replaced at once, and a former primary that kept running is demoted whatever it has.
+        let is_demoted = server.started_at < first.at && group.switches_from(server.address).next().is_some();
+        let had_to_wait = |kind: FailoverKind| kind != FailoverKind::Emptied || !is_demoted;
+        if let Some((_, node, _)) =
+            self.left_behind.iter().find(|(write, _, kind)| is_lost(write) && had_to_wait(*kind))
+        {
+            return Some(format!("node {node} had seen one of them before its failover"));
+        }
         // The primary's own file may have made it a replica, without any failover.
         if server.address == group.primary
             && let Some(node) = leader(scene).filter(|_| scene.reaction_ms(scene.now() - server.stopped_at).is_some())
@@ -58,14 +63,17 @@ impl Evidence {
         {
             return Some(format!("node {node} has seen one of them"));
         }
-        if self.forgotten_at.get(&group.id).is_some_and(|at| *at >= first.at) || server.started_at < first.at {
+        if self.forgotten_at.get(&group.id).is_some_and(|at| *at >= first.at) || server.was_in_sync {
+            return None;
+        }
+        if server.started_at < first.at {
             return None;
         }
         // An instance that resyncs without an order must leave the leader time to prevent that.
         let read_by = server.ordered_to_follow_at.unwrap_or(scene.now() - KNOWN_MS);
         let shows_write = |reply: &&InfoReply| {
             let is_in_time = reply.term.is_some() && reply.at <= read_by && reply.info.run_id == server.run_id();
-            let end = snapshot_position(&reply.info);
+            let end = snapshot_position(server, &reply.info);
             is_in_time && end.is_some_and(|end| fleet.holds(end, first.end))
         };
         let reply = scene.replies(overwritten.who).iter().find(shows_write)?;
@@ -127,13 +135,12 @@ fn position(info: &InstanceInfo) -> Option<Position> {
 }
 
 /// Where the snapshot ends that a process has loaded, if its `INFO` shows that.
-fn snapshot_position(info: &InstanceInfo) -> Option<Position> {
+fn snapshot_position(server: &Server, info: &InstanceInfo) -> Option<Position> {
     if info.loading || info.aof != AofState::Off {
         return None;
     }
-    if info.role == Role::Replica {
-        return position(info).filter(|_| info.replica_offset > 1);
-    }
-    let fork = info.fork_position()?;
-    Some((u32::from_str_radix(&fork.replid, 16).ok()?, fork.offset))
+    let fork = info.fork_position();
+    let fork = fork.and_then(|fork| Some((u32::from_str_radix(&fork.replid, 16).ok()?, fork.offset)));
+    let own = position(info).filter(|_| info.replica_offset > 1);
+    own.into_iter().chain(fork).find(|(stream, _)| *stream == server.loaded_lineage)
 }

@@ -10,6 +10,9 @@ use crate::redis::{Acknowledged, Fleet, Index};
 pub(crate) const WAITS_FOR_DISK: &str = "a failover waits for writes on a disk";
 pub(crate) const MEMBER_IS_HELD: &str = "a member with more data is held";
 
+/// A write that adds this many keys leaves far more keys on a disk than the group has, even if it was on its way.
+const BULK_KEYS: u64 = 100;
+
 #[derive(Default)]
 pub(super) struct Needed;
 
@@ -70,7 +73,9 @@ fn check_hold(scene: &dyn Scene, group: &Group, who: Index) -> Result<(), String
     // The keys of an unrelated server or a repaired file are in no ledger, and exist nowhere else.
     let has_other_keys = server.is_stranger || server.is_repaired;
     let has_first_keys = fleet.descends_from_first_data(who) && !fleet.descends_from_first_data(primary);
-    if has_other_keys || has_first_keys || are_more_than_in_flight(fleet, &only_on_disk(fleet, who, primary)) {
+    let missed = only_on_disk(fleet, who, primary);
+    let is_bulk = missed.iter().any(|write| fleet.keys_added_by(*write) >= BULK_KEYS);
+    if has_other_keys || has_first_keys || is_bulk || are_more_than_in_flight(fleet, &missed) {
         return Ok(());
     }
     Err(format!("{} is held, and {} lacks none of its writes", server.name, fleet.servers[primary].name))

@@ -92,7 +92,7 @@ impl OnDisk {
         };
         scene.judges(self.name());
         let is_old = |write: &&Acknowledged| fleet.served_after_ms(**write) > LAST_SECONDS_MS;
-        let Some(oldest) = overwritten.last_copies_on_disk.iter().find(is_old) else {
+        let Some(oldest) = overwritten.last_copies_on_disk.iter().find(is_old).filter(|_| overwritten.had_keys) else {
             return Ok(());
         };
         let is_since = |times: &BTreeMap<GroupId, u64>| times.get(&group.id).is_some_and(|at| *at >= oldest.at);

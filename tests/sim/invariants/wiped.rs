@@ -8,6 +8,8 @@ use crate::fact::Fact;
 
 /// The leader must have been in office for this long when the primary stopped, to know the group.
 const WATCHED_MS: u64 = 2_000;
+/// A snapshot that lacks only the writes of this time may lose fewer than clients have made since the restart.
+const LAST_MOMENT_MS: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Wiped;
@@ -29,11 +31,17 @@ impl Invariant for Wiped {
         let was_connected = replica.was_in_sync && replica.disconnected_at == Some(primary.stopped_at);
         let may_take_over = replica.priority > 0 && is_accepted(group, replica) && !primary.is_stranger;
         let has_all = primary.appends && primary.found_file;
-        if !primary.started_as_primary || !was_connected || !may_take_over || !is_managed(group) || has_all {
+        if !primary.started_as_primary
+            || !was_connected
+            || !may_take_over
+            || !is_managed(group)
+            || has_all
+            || !overwritten.had_keys
+        {
             return Ok(());
         }
         scene.judges(self.name());
-        let Some(lost) = overwritten.last_copies.filter(|_| overwritten.had_keys) else {
+        let Some(lost) = overwritten.last_copies.filter(|lost| lost.first + LAST_MOMENT_MS < primary.stopped_at) else {
             return Ok(());
         };
         let stopped_ms = scene.now() - primary.stopped_at;

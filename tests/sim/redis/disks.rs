@@ -60,6 +60,11 @@ impl Fleet {
         self.writes_only_in(end, &others)
     }
 
+    pub(crate) fn keys_added_by(&self, write: Acknowledged) -> u64 {
+        let (stream, offset) = write.end;
+        self.content_at(write.end).keys.count().saturating_sub(self.content_at((stream, offset - 1)).keys.count())
+    }
+
     /// Records that an instance is its group's primary, and that nothing is wrong with it.
     pub(crate) fn note_service(&mut self, who: Index) {
         let (stream, offset) = self.position(who);

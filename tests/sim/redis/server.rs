@@ -91,7 +91,7 @@ pub(crate) struct Server {
     pub(crate) lineage: u32,
     pub(crate) second_lineage: Option<u32>,
     /// The stream of the file that this process started with. The file stays as it is while it is being loaded.
-    pub(super) loaded_lineage: u32,
+    pub(crate) loaded_lineage: u32,
     /// It keeps a part of its stream for replicas. The first replica of a primary without one gets a new stream.
     pub(crate) has_backlog: bool,
     pub(crate) second_offset: u64,

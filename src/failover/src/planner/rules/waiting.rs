@@ -14,7 +14,7 @@ use crate::planner::facts::age;
 use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Process};
-use crate::planner::facts::missed_writes::lacks_write_of;
+use crate::planner::facts::missed_writes::{lacks_write_of, would_overwrite_primary};
 use crate::planner::rules::eligibility::DataGrade;
 use crate::planner::rules::freshness;
 use crate::planner::rules::purpose::SelectionPurpose;
@@ -85,6 +85,11 @@ pub(crate) fn keeps_writes_on_disks(facts: &Facts<'_>, member: &MemberFacts<'_>)
         limit => limit.is_some(),
     };
     !has_own_limit && !group.manages_minimum() && !facts.primary().unwrap_or(member).info.is_cache()
+}
+
+/// Whether a member must stop being a master, so that the primary cannot resync from it when it returns.
+pub(crate) fn endangers_primary(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    !facts.input.is_failover_off() && would_overwrite_primary(facts, member) && keeps_writes_on_disks(facts, member)
 }
 
 /// Returns a member that may return, and has a write on its disk that the replica is known to lack.

@@ -8,6 +8,7 @@ use cfgserver_model::{Address, AofState, Cutoff, DurationMs, GroupMode, Member};
 use cfgserver_state::CUTOFFS_LEVEL;
 
 use crate::planner::facts::group::Facts;
+use crate::planner::facts::member::Process;
 use crate::planner::facts::missed_writes::{is_absent, left_at, missed_while_absent};
 use crate::planner::rules::cutoffs;
 use crate::planner::rules::waiting::keeps_writes_on_disks;
@@ -23,6 +24,10 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
     }
     for (address, known) in facts.group.replicas() {
         let mut updated = changes.get(address).unwrap_or(known).clone();
+        if updated.quarantine.is_some() && !updated.is_held() {
+            // Nothing that an unrelated process shows is the member's.
+            continue;
+        }
         let is_released = known.is_held() && !updated.is_held();
         if is_released || !is_absent(facts, *address) {
             updated.missed = None;
@@ -32,6 +37,9 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             {
                 updated.missed = missed_while_absent(facts, *address).cloned().map(Arc::new);
             }
+            if is_resyncing(facts, *address) {
+                updated.cutoff = None;
+            }
             if let Some(cutoff) = new_cutoff(facts, changes, *address) {
                 updated.cutoff = Some(cutoff.after(updated.cutoff));
             }
@@ -40,6 +48,17 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             changes.insert(*address, updated);
         }
     }
+}
+
+/// Whether a member has been judged, and is about to get the primary's data. If it restarts before it is seen in sync, its files may have
+/// that data, to which the cutoff does not apply.
+fn is_resyncing(facts: &Facts<'_>, address: Address) -> bool {
+    let has_primary = facts.primary().is_some_and(|primary| facts.is_healthy_master(primary));
+    let Some(member) = facts.member(address).filter(|_| has_primary && facts.is_connected(address)) else {
+        return false;
+    };
+    let is_judged = member.process == Process::Recorded && member.is_trusted() && !member.info.loading;
+    is_judged && facts.is_read_since_last_switch(member) && member.info.primary == Some(facts.group.primary)
 }
 
 fn new_cutoff(facts: &Facts<'_>, changes: &BTreeMap<Address, Member>, address: Address) -> Option<Cutoff> {

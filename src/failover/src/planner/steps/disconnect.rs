@@ -2,6 +2,7 @@
 //!
 //! - The replicas of a primary whose process has ended would resync from its next process before that is compared with them. A
 //!   [repair](super::repair) or a failover attaches them again.
+//! - A former primary that has restarted as a master with older data would overwrite a primary whose `redis.conf` still names it.
 //! - A member with a [surplus](crate::planner::facts::surplus) stays disconnected until an operator decides.
 
 use cfgserver_model::defects::{self, Mutation};
@@ -12,6 +13,7 @@ use crate::planner::facts::group::Facts;
 use crate::planner::facts::holding::has_group_data;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::order::{Action, Order};
+use crate::planner::rules::waiting::endangers_primary;
 use crate::planner::steps::plan_builder::{LastOrderStatus, PlanBuilder};
 
 /// How often a replica is read until it has noticed the end. A service manager restarts Redis after 100 ms.
@@ -26,6 +28,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     for replica in facts.replicas().filter(|replica| facts.is_connected(replica.address)) {
         if replica.identity.is_held() {
             hold(builder, replica);
+        } else if endangers_primary(facts, replica) {
+            builder.order_with_backoff((replica.address, &replica.info.run_id), Order::Disconnect);
         } else if let Some(ended_at) = ended_at
             && would_resync(facts, replica)
         {
