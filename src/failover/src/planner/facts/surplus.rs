@@ -36,14 +36,14 @@ pub(crate) fn surplus(group: &Group, record: &Member, info: &InstanceInfo) -> Op
         // An append-only file has no replication id, so this data is from the primary.
         _ if has_aof && History::of(group, record, info).is_of_a_primary() => None,
         Cutoff::Left { keys, .. } if has_aof => more_keys(info.keys, keys),
-        Cutoff::GivenUp { keys, .. } if has_aof => more_keys(info.keys, keys),
+        Cutoff::GivenUp { keys, .. } if has_aof => more_keys(info.keys, keys?),
         // A replica also loads the keys of its snapshot that have expired since.
         Cutoff::Left { snapshot_keys, .. } => more_keys(from_snapshot, snapshot_keys.filter(|_| !info.is_cache())?),
         Cutoff::GivenUp { keys, offset } => {
             let own = data_position(group, info).filter(|_| Kinship::to_record(info, record).is_related());
             match own.zip(offset) {
                 Some((own, kept)) => more_writes(own.offset, kept),
-                None => more_keys(from_snapshot, keys),
+                None => more_keys(from_snapshot, keys?),
             }
         }
     }

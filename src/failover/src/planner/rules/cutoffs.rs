@@ -55,7 +55,9 @@ pub(crate) fn of_failover(facts: &Facts<'_>, kind: FailoverKind, candidate: Addr
             let has_more =
                 |other: &Address| is_awaited(facts, *other, lost_at) && lacks_write_of(facts, successor, *other);
             let mut cutoffs = of_earlier_absences(facts, successor);
-            cutoffs.extend(others.filter(has_more).map(|holder| (holder, Cutoff::GivenUp { keys: 0, offset: None })));
+            cutoffs.extend(
+                others.filter(has_more).map(|holder| (holder, Cutoff::GivenUp { keys: Some(0), offset: None })),
+            );
             cutoffs
         }
         _ => BTreeMap::new(),
@@ -93,7 +95,7 @@ fn of_earlier_absences(facts: &Facts<'_>, successor: &MemberFacts<'_>) -> BTreeM
 fn of_earlier_absence(facts: &Facts<'_>, address: Address, offset: u64) -> Option<Cutoff> {
     let has_snapshot = facts.info(address).is_some_and(|(info, _)| info.aof == AofState::Off);
     let is_away = !facts.is_connected(address) && facts.group.members.get(&address)?.synced;
-    (has_snapshot && is_away).then_some(Cutoff::GivenUp { keys: u64::MAX, offset: Some(offset) })
+    (has_snapshot && is_away).then_some(Cutoff::GivenUp { keys: None, offset: Some(offset) })
 }
 
 fn has_own_files(facts: &Facts<'_>, address: Address) -> bool {
@@ -107,26 +109,26 @@ pub(crate) fn beside_suspect_primary(facts: &Facts<'_>, suspect: &SuspectPrimary
         // The replica was compared in time. Snapshots always differ a little, so only its keys can hold it.
         let case = restarted_primary::compare(facts, facts.member(address)?).case;
         let has_more = matches!(case, Case::ClientsWroteMore | Case::ReplicaIsStale | Case::TooLate);
-        return has_more.then_some(Cutoff::GivenUp { keys: primary.info.keys, offset: None });
+        return has_more.then_some(Cutoff::GivenUp { keys: Some(primary.info.keys), offset: None });
     }
     if !is_awaited(facts, address, suspect.at) {
         return match suspect.began_with {
             InitialData::Until(offset) => of_earlier_absence(facts, address, offset),
             // Keys of any age are more than a primary has that came back with nothing.
             InitialData::AtMost(keys) if primary.record.non_empty && !facts.is_connected(address) => {
-                Some(Cutoff::GivenUp { keys, offset: None })
+                Some(Cutoff::GivenUp { keys: Some(keys), offset: None })
             }
             InitialData::AtMost(_) | InitialData::LastingAtMost(_) | InitialData::Unknown => None,
         };
     }
     match suspect.began_with {
-        InitialData::Until(offset) => Some(Cutoff::GivenUp { keys: primary.info.keys, offset: Some(offset) }),
+        InitialData::Until(offset) => Some(Cutoff::GivenUp { keys: Some(primary.info.keys), offset: Some(offset) }),
         InitialData::AtMost(keys) | InitialData::LastingAtMost(keys) if primary.record.non_empty => {
-            Some(Cutoff::GivenUp { keys, offset: None })
+            Some(Cutoff::GivenUp { keys: Some(keys), offset: None })
         }
         // The primary was promoted with old data, in place of one that had restarted with even less.
         InitialData::Unknown if !suspect.is_restarted => {
-            Some(Cutoff::GivenUp { keys: primary.info.keys, offset: None })
+            Some(Cutoff::GivenUp { keys: Some(primary.info.keys), offset: None })
         }
         InitialData::AtMost(_) | InitialData::LastingAtMost(_) | InitialData::Unknown => None,
     }

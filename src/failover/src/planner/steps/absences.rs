@@ -8,7 +8,6 @@ use cfgserver_model::{Address, AofState, Cutoff, DurationMs, GroupMode, Member};
 use cfgserver_state::CUTOFFS_LEVEL;
 
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::member::Process;
 use crate::planner::facts::missed_writes::{is_absent, left_at, missed_while_absent};
 use crate::planner::rules::cutoffs;
 use crate::planner::rules::waiting::keeps_writes_on_disks;
@@ -37,7 +36,7 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             {
                 updated.missed = missed_while_absent(facts, *address).cloned().map(Arc::new);
             }
-            if is_resyncing(facts, *address) {
+            if updated.run_id != known.run_id && !updated.is_held() && is_about_to_resync(facts, *address) {
                 updated.cutoff = None;
             }
             if let Some(cutoff) = new_cutoff(facts, changes, *address) {
@@ -50,15 +49,12 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
     }
 }
 
-/// Whether a member has been judged, and is about to get the primary's data. If it restarts before it is seen in sync, its files may have
-/// that data, to which the cutoff does not apply.
-fn is_resyncing(facts: &Facts<'_>, address: Address) -> bool {
-    let has_primary = facts.primary().is_some_and(|primary| facts.is_healthy_master(primary));
-    let Some(member) = facts.member(address).filter(|_| has_primary && facts.is_connected(address)) else {
-        return false;
-    };
-    let is_judged = member.process == Process::Recorded && member.is_trusted() && !member.info.loading;
-    is_judged && facts.is_read_since_last_switch(member) && member.info.primary == Some(facts.group.primary)
+/// Whether a member follows a primary that serves. If it restarts again before it is seen in sync, its files may have the primary's data,
+/// to which the cutoff does not apply.
+fn is_about_to_resync(facts: &Facts<'_>, address: Address) -> bool {
+    let primary = facts.group.primary;
+    let serves = facts.is_connected(primary) && facts.primary().is_some_and(|primary| facts.is_healthy_master(primary));
+    serves && facts.member(address).is_some_and(|member| member.info.primary == Some(primary))
 }
 
 fn new_cutoff(facts: &Facts<'_>, changes: &BTreeMap<Address, Member>, address: Address) -> Option<Cutoff> {
