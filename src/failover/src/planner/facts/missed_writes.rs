@@ -112,7 +112,7 @@ fn is_restarted_former_primary(facts: &Facts<'_>, member: &MemberFacts<'_>) -> b
 
 fn is_primary_away(facts: &Facts<'_>) -> bool {
     let is_lost = facts.group.outage.is_some() || facts.state.ended_primary.is_some();
-    is_lost && !facts.is_connected(facts.group.primary)
+    is_lost && facts.group.failover.is_none() && !facts.is_connected(facts.group.primary)
 }
 
 /// Whether a member has restarted as a replica of `master`, and still has its own files.

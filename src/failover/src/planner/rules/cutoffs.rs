@@ -4,6 +4,7 @@
 //! |---|---|
 //! | with a successor that was connected to the end | the former primary |
 //! | with a successor or a restarted primary that may lack writes, and nobody has accepted that | all that may have those writes |
+//! | back to an offset, or with no keys | also members that had left earlier |
 //! | without a replica that has stopped | that replica, if it has an append-only file |
 
 use std::collections::BTreeMap;
@@ -15,7 +16,6 @@ use crate::planner::case::Case;
 use crate::planner::facts::age;
 use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::history::data_position;
 use crate::planner::facts::kept_data;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::facts::missed_writes::{lacks_write_of, left_at};
@@ -82,12 +82,12 @@ fn is_older(facts: &Facts<'_>, address: Address, successor: &MemberFacts<'_>) ->
 
 /// Returns the cutoffs of the members that had left before the primary was lost, if its successor has only its files.
 fn of_earlier_absences(facts: &Facts<'_>, successor: &MemberFacts<'_>) -> BTreeMap<Address, Cutoff> {
-    let Some(kept) = data_position(facts.group, &successor.info).filter(|_| successor.is_from_files()) else {
+    let Some(kept) = kept_data::end_of_snapshot(facts.group, successor) else {
         return BTreeMap::new();
     };
     let replicas = facts.group.replicas().map(|(address, _)| *address);
     let left_earlier = replicas.filter(|address| !is_awaited(facts, *address, age::lost_at(facts)));
-    left_earlier.filter_map(|address| Some((address, of_earlier_absence(facts, address, kept.offset)?))).collect()
+    left_earlier.filter_map(|address| Some((address, of_earlier_absence(facts, address, kept)?))).collect()
 }
 
 /// Returns the cutoff of a member that had left before the primary was lost, when the group goes back to an offset. Its snapshot may

@@ -11,6 +11,7 @@ use cfgserver_model::{DurationMs, Failover, GroupMode, Instant};
 use crate::planner::facts::ended_process::NOTICE_MS;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::holding::has_group_data;
+use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::order::{Action, Order};
 use crate::planner::rules::waiting::endangers_primary;
@@ -28,8 +29,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     for replica in facts.replicas().filter(|replica| facts.is_connected(replica.address)) {
         if replica.identity.is_held() {
             hold(builder, replica);
-        } else if endangers_primary(facts, replica) {
-            builder.order_with_backoff((replica.address, &replica.info.run_id), Order::Disconnect);
+        } else if endangers_primary(facts, replica) || is_disconnected_stray(facts, replica) {
+            hold(builder, replica);
         } else if let Some(ended_at) = ended_at
             && would_resync(facts, replica)
         {
@@ -38,6 +39,13 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
 }
 
+/// Whether a former primary has been disconnected since it restarted. Its clients must then look the primary up again.
+fn is_disconnected_stray(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    let has_stepped_down = member.is_from_files() && member.info.has_stepped_down() && !facts.group.manages_minimum();
+    has_stepped_down && member.is_trusted() && was_primary(facts.group, member.address)
+}
+
+/// Disconnects a member from its source, and then its clients from it.
 fn hold(builder: &mut PlanBuilder<'_>, member: &MemberFacts<'_>) {
     let instance = (member.address, &member.info.run_id);
     if member.record.quarantine.is_some() && !member.record.is_held() {
