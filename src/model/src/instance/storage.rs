@@ -90,9 +90,9 @@ pub struct Snapshots {
 }
 
 impl InstanceInfo {
-    /// Whether the instance may evict any of its keys, so that no client relies on them.
+    /// Whether the instance may evict any of its keys, so that no client relies on them. Without keys, only the policy can show that.
     pub fn is_cache(&self) -> bool {
-        let has_safe_keys = self.capacity.evicts_only_volatile && self.has_lasting_keys();
+        let has_safe_keys = self.capacity.evicts_only_volatile && (self.keys == 0 || self.has_lasting_keys());
         self.memory.evicts && self.memory.limit > 0 && !has_safe_keys
     }
 

@@ -17,6 +17,8 @@ pub(super) struct AccessChecks {
     setups: BTreeMap<GroupId, InstanceSetups>,
     /// The members that denied `ACL LIST` when it was last sent.
     hiding_users: BTreeSet<(GroupId, Address)>,
+    /// The members that were ever seen to start a full resync at once.
+    undelayed: BTreeSet<(GroupId, Address)>,
 }
 
 /// Removes an entry, and its group if that was the last one. Returns whether there was one.
@@ -76,6 +78,7 @@ impl AccessChecks {
     /// Removes an instance's access check. Returns whether one was recorded.
     pub(super) fn forget(&mut self, group: GroupId, address: Address) -> bool {
         self.hiding_users.remove(&(group, address));
+        self.undelayed.remove(&(group, address));
         remove(&mut self.refused, group, address) | remove(&mut self.setups, group, address)
     }
 
@@ -92,9 +95,16 @@ impl AccessChecks {
         current.map(|(address, (_, refused))| (*address, refused.clone())).collect()
     }
 
-    pub(super) fn delays_full_sync(&self, group: &Group, address: Address) -> bool {
+    /// Whether a member's next process can be trusted to delay full resyncs. A delay that is added later may not be in `redis.conf`.
+    pub(super) fn delays_full_sync(&mut self, group: &Group, address: Address) -> bool {
         let setup = self.setups.get(&group.id).and_then(|members| members.get(&address));
-        setup.is_some_and(|setup| setup.delays_full_sync(group))
+        let Some(setup) = setup.filter(|setup| setup.full_sync.is_some()) else {
+            return false;
+        };
+        if !setup.delays_full_sync(group) {
+            self.undelayed.insert((group.id, address));
+        }
+        !self.undelayed.contains(&(group.id, address))
     }
 
     /// Whether an instance denies what `confirming-replicas` needs.

@@ -15,8 +15,13 @@ pub(crate) fn of_replaced_primary(facts: &Facts<'_>, successor: &MemberFacts<'_>
     let (group, has) = (facts.group, &*successor.info);
     let samples = facts.sighting(group.primary).zip(group.primary_lineage());
     let last = samples.and_then(|(seen, ids)| seen.offset_history.key_counts(&ids.replid).last());
-    // The primary's last sample counts too, unless only a flush explains why the successor has fewer keys.
+    // A process appends each write before it replicates it, so only a lost host can return with keys that the successor has deleted.
+    let is_host_up = facts.sighting(group.primary).is_some_and(|seen| seen.refused)
+        || facts.state.ended_primary.is_some()
+        || facts.sees_up(group.primary);
+    // Its last sample then counts too, unless only a flush explains why the successor has fewer keys.
     let own = last.map_or(0, |last| match successor.extent().bytes().checked_sub(last.offset) {
+        Some(1..) if is_host_up => 0,
         Some(1..) => last.keys.min(keys_before(has, last)),
         Some(0) | None => last.keys,
     });

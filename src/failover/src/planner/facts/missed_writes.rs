@@ -12,25 +12,35 @@ use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::data_position;
 use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::member::{Link, MemberFacts};
+use crate::planner::facts::missing_keys::is_only_pings;
 
 /// Whether a replica lacks a write that `holder` has on its disk.
 pub(crate) fn lacks_write_of(facts: &Facts<'_>, replica: &MemberFacts<'_>, holder: Address) -> bool {
     let shown = data_position(facts.group, &replica.info);
-    let is_seen = write_on_disk(facts, holder).is_some_and(|write| match &shown {
-        Some(own) => is_before(facts, own, &write.position),
-        None => is_after_absence(facts, replica, write),
-    });
+    let lacks = |write: &ReplicationPosition| match &shown {
+        Some(own) => is_before(facts, own, write),
+        None => !has_appended(facts, replica, write),
+    };
+    let is_seen = write_on_disk(facts, holder)
+        .is_some_and(|write| lacks(&write.position) && (shown.is_some() || is_after_absence(facts, replica, write)));
     let may_have_recorded = !facts.is_ephemeral(holder) && (holder == facts.group.primary || may_append(facts, holder));
     let recorded = replica.record.missed.as_deref().filter(|_| may_have_recorded);
-    is_seen || recorded.is_some_and(|missed| shown.as_ref().is_none_or(|own| is_before(facts, own, missed)))
+    is_seen || recorded.is_some_and(lacks)
 }
 
 /// Whether data that ends at `own` lacks a write that ends at `write`. No other stream of the group has the writes of the present one.
 fn is_before(facts: &Facts<'_>, own: &ReplicationPosition, write: &ReplicationPosition) -> bool {
     if own.replid == write.replid {
-        return has_writes_between(own.offset, write.offset);
+        // Only a few PINGs fit between a write and the sample that has shown it.
+        return !is_only_pings(write.offset.saturating_sub(own.offset), 0);
     }
     facts.group.primary_lineage().is_some_and(|present| present.replid == write.replid)
+}
+
+/// Whether the size of a replica's append-only file shows that it ends with this write.
+fn has_appended(facts: &Facts<'_>, replica: &MemberFacts<'_>, write: &ReplicationPosition) -> bool {
+    let end = facts.sighting(replica.address).and_then(|seen| seen.continuity.aof_position(&replica.info));
+    end.is_some_and(|end| end.replid == write.replid && end.offset <= write.offset && !is_before(facts, &end, write))
 }
 
 /// An append-only file shows no position. So a write counts as missing unless it was seen before the member left.

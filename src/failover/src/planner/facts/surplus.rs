@@ -7,10 +7,11 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{
     AofState, Cutoff, Group, GroupMode, InstanceInfo, LoadedKeys, Member, ORDINARY_PART, Role, StaleReason,
-    has_writes_between,
 };
 
+use crate::planner::durations::LONG_AGO_MS;
 use crate::planner::facts::history::{History, Kinship, data_position};
+use crate::planner::facts::missing_keys::is_only_pings;
 
 /// So many more keys may have been on their way to the replicas of a small data set.
 const IN_FLIGHT_KEYS: u64 = 10;
@@ -36,14 +37,17 @@ pub(crate) fn surplus(group: &Group, record: &Member, info: &InstanceInfo) -> Op
         // An append-only file has no replication id, so this data is from the primary.
         _ if has_aof && History::of(group, record, info).is_of_a_primary() => None,
         Cutoff::Left { keys, .. } if has_aof => more_keys(info.keys, keys),
-        Cutoff::GivenUp { keys, .. } if has_aof => more_keys(info.keys, keys?),
+        Cutoff::GivenUp { .. } if info.is_cache() => None,
+        Cutoff::GivenUp { keys, .. } if has_aof => given_up_keys(info.keys, keys?),
         // A replica also loads the keys of its snapshot that have expired since.
         Cutoff::Left { snapshot_keys, .. } => more_keys(from_snapshot, snapshot_keys.filter(|_| !info.is_cache())?),
         Cutoff::GivenUp { keys, offset } => {
             let own = data_position(group, info).filter(|_| Kinship::to_record(info, record).is_related());
             match own.zip(offset) {
-                Some((own, kept)) => more_writes(own.offset, kept),
-                None => more_keys(from_snapshot, keys?),
+                Some((own, kept)) => {
+                    more_writes(own.offset.saturating_sub(kept), keys.is_some_and(|kept| from_snapshot > kept))
+                }
+                None => given_up_keys(from_snapshot, keys?),
             }
         }
     }
@@ -51,10 +55,21 @@ pub(crate) fn surplus(group: &Group, record: &Member, info: &InstanceInfo) -> Op
 
 fn more_keys(has: u64, kept: u64) -> Option<String> {
     let ordinary = kept.saturating_add(kept / ORDINARY_PART).saturating_add(IN_FLIGHT_KEYS);
-    (has > ordinary).then(|| format!("{}, where at most {kept} were expected", count(has, "key")))
+    (has > ordinary).then(|| describe_keys(has, kept))
 }
 
-fn more_writes(has: u64, kept: u64) -> Option<String> {
-    has_writes_between(kept, has)
-        .then(|| format!("its snapshot has {} of writes that were given up", data_size(has - kept)))
+/// If the group has kept nothing, even a single key is the only copy, and may be a whole queue.
+fn given_up_keys(has: u64, kept: u64) -> Option<String> {
+    if kept == 0 { (has > 0).then(|| describe_keys(has, kept)) } else { more_keys(has, kept) }
+}
+
+fn describe_keys(has: u64, kept: u64) -> String {
+    format!("{}, where at most {kept} were expected", count(has, "key"))
+}
+
+/// Describes a snapshot that ends so many bytes past the kept data.
+fn more_writes(bytes: u64, has_more_keys: bool) -> Option<String> {
+    // No timer promotes a snapshot that is further behind, which limits the number of PINGs.
+    let has_writes = !is_only_pings(bytes, LONG_AGO_MS) || bytes > 0 && has_more_keys;
+    has_writes.then(|| format!("its snapshot has {} of writes that were given up", data_size(bytes)))
 }

@@ -51,7 +51,7 @@ pub(crate) fn of_failover(facts: &Facts<'_>, kind: FailoverKind, candidate: Addr
             former.map(|former| (former, kept_data::of_replaced_primary(facts, successor))).into_iter().collect()
         }
         // A replica that returns is still compared with the successor, but an append-only file shows no position for that.
-        FailoverKind::Emptied if is_unasked => {
+        FailoverKind::Emptied | FailoverKind::Exited if is_unasked => {
             let has_more =
                 |other: &Address| is_awaited(facts, *other, lost_at) && lacks_write_of(facts, successor, *other);
             let mut cutoffs = of_earlier_absences(facts, successor);

@@ -1,9 +1,7 @@
 //! Reports losses that no order of the leader causes, once per process. Those that an order causes are counted before it is sent, in
 //! `cfgserver_leader::conversations::lost_writes`.
 
-use cfgserver_model::{
-    Address, Failover, FailoverAbortReason, InstanceInfo, LostWrites, Member, Role, RunId, WriteLoss,
-};
+use cfgserver_model::{Address, Failover, FailoverAbortReason, LostWrites, Member, Role, RunId, WriteLoss};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::facts::diverged_writes::surplus_report;
@@ -94,9 +92,7 @@ pub(crate) fn restarted_primary(builder: &PlanBuilder<'_>, updated: Option<&Memb
 
 /// Whether a member saves nothing and may evict any key, so that its clients can rely on none. Its restart is listed, but is no problem.
 fn is_cache(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    let evicts_any_key =
-        |info: &InstanceInfo| info.memory.limit > 0 && info.memory.evicts && !info.capacity.evicts_only_volatile;
-    builder.is_ephemeral(address) && builder.member(address).is_some_and(|member| evicts_any_key(&member.info))
+    builder.is_ephemeral(address) && builder.member(address).is_some_and(|member| member.info.is_cache())
 }
 
 /// Returns the report on a primary whose file has made it a replica of `master`. Redis resyncs at once, whichever
