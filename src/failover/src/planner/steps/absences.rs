@@ -36,7 +36,7 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             {
                 updated.missed = missed_while_absent(facts, *address).cloned().map(Arc::new);
             }
-            if updated.run_id != known.run_id && !updated.is_held() && is_about_to_resync(facts, *address) {
+            if !updated.is_held() && gets_primarys_data(facts, *address, known, &updated) {
                 updated.cutoff = None;
             }
             if let Some(cutoff) = new_cutoff(facts, changes, *address) {
@@ -49,12 +49,18 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
     }
 }
 
-/// Whether a member follows a primary that serves. If it restarts again before it is seen in sync, its files may have the primary's data,
-/// to which the cutoff does not apply.
-fn is_about_to_resync(facts: &Facts<'_>, address: Address) -> bool {
+/// Whether a member has just resynced, or has restarted and is about to. If it restarts again before it is seen in sync, its files may
+/// have the primary's data, to which the cutoff does not apply.
+fn gets_primarys_data(facts: &Facts<'_>, address: Address, known: &Member, updated: &Member) -> bool {
+    let Some(member) = facts.member(address) else {
+        return false;
+    };
+    if member.link.has_replicated() && updated.lineage != known.lineage {
+        return true;
+    }
     let primary = facts.group.primary;
     let serves = facts.is_connected(primary) && facts.primary().is_some_and(|primary| facts.is_healthy_master(primary));
-    serves && facts.member(address).is_some_and(|member| member.info.primary == Some(primary))
+    serves && updated.run_id != known.run_id && member.info.primary == Some(primary)
 }
 
 fn new_cutoff(facts: &Facts<'_>, changes: &BTreeMap<Address, Member>, address: Address) -> Option<Cutoff> {

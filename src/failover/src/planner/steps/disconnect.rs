@@ -27,9 +27,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     let ended_at = exposed_since(facts).filter(|_| !defects::is_on(Mutation::ReplicasLeftExposed));
     for replica in facts.replicas().filter(|replica| facts.is_connected(replica.address)) {
-        if replica.identity.is_held() {
-            hold(builder, replica);
-        } else if endangers_primary(facts, replica) || is_disconnected_stray(facts, replica) {
+        if replica.identity.is_held() || endangers_primary(facts, replica) || is_disconnected_stray(facts, replica) {
             hold(builder, replica);
         } else if let Some(ended_at) = ended_at
             && would_resync(facts, replica)
