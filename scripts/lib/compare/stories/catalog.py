@@ -5,7 +5,7 @@ Down-after differs between comparisons, so a step that depends on it waits with 
 
 from stories.deployment import INFO_PERIOD_S, RESTART_DELAY_S, Deployment
 from stories.instance import AOF, NO_PERSISTENCE
-from stories.story import STORIES, story
+from stories.story import STORIES, also_without_rewrites, story
 from stories.verdict import TradeOff
 from stories.workloads import Batches, Documents, EmptyQueue, FullCache, RateLimits
 
@@ -18,6 +18,7 @@ HANG = TradeOff("A process that hangs looks like a busy one, and gets as long as
 # --- crashes and planned work ---
 
 
+@also_without_rewrites
 @story()
 def crash(d: Deployment) -> None:
     """The primary is killed, and restarted after the failover."""
@@ -27,6 +28,7 @@ def crash(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def five_crashes(d: Deployment) -> None:
     """Five primaries in a row are killed; the group recovers in between."""
@@ -65,6 +67,7 @@ def switchover(d: Deployment) -> None:
     d.switch_over(primary)
 
 
+@also_without_rewrites
 @story()
 def rolling_restart(d: Deployment) -> None:
     """Three instances with AOF are stopped for 3 s longer than down-after, one after the other."""
@@ -78,6 +81,7 @@ def rolling_restart(d: Deployment) -> None:
 # --- the primary restarts before it is considered down ---
 
 
+@also_without_rewrites
 @story()
 def restart_empty(d: Deployment) -> None:
     """A primary without persistence is killed and restarted at once."""
@@ -86,6 +90,7 @@ def restart_empty(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def restart_from_old_snapshot(d: Deployment) -> None:
     """The primary is killed and restarted at once, with a snapshot that is 5 s old."""
@@ -96,6 +101,7 @@ def restart_from_old_snapshot(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def restart_with_slow_load(d: Deployment) -> None:
     """The primary is killed and restarted at once, and loads a snapshot that is 5 s old for 35 s."""
@@ -108,6 +114,7 @@ def restart_with_slow_load(d: Deployment) -> None:
     d.sleep(INFO_PERIOD_S)
 
 
+@also_without_rewrites
 @story()
 def restart_with_short_ttls(d: Deployment) -> None:
     """A primary with AOF is stopped for 3 s, twice, and most keys expire meanwhile; at equal settings, down-after is 30 s."""
@@ -148,6 +155,7 @@ def empty_queue_hang(d: Deployment) -> None:
     primary.resume()
 
 
+@also_without_rewrites
 @story()
 def queue_drains_during_absence(d: Deployment) -> None:
     """The old primary returns with a job in its snapshot; its successor has no keys left."""
@@ -159,6 +167,7 @@ def queue_drains_during_absence(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def backlog_drains_during_absence(d: Deployment) -> None:
     """The old primary returns with its AOF; its successor has deleted three quarters of the keys."""
@@ -170,6 +179,7 @@ def backlog_drains_during_absence(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def import_during_absence(d: Deployment) -> None:
     """The old primary returns with its AOF; its successor has five times as many keys."""
@@ -201,6 +211,7 @@ def full_cache_smaller_replica(d: Deployment) -> None:
 # --- replicas restart or resynchronise ---
 
 
+@also_without_rewrites
 @story()
 def crash_after_replica_restart(d: Deployment) -> None:
     """The primary dies one second after its replica has restarted with its AOF."""
@@ -256,6 +267,7 @@ def reused_replica_address(d: Deployment) -> None:
 # --- all instances go down ---
 
 
+@also_without_rewrites
 @story()
 def leftover_dump_file(d: Deployment) -> None:
     """A group with `save ""` reboots; the replica starts 15 s late, with the `dump.rdb` of its first sync."""
@@ -270,6 +282,7 @@ def leftover_dump_file(d: Deployment) -> None:
     replica.start()
 
 
+@also_without_rewrites
 @story()
 def reboot_replica_first(d: Deployment) -> None:
     """Both instances reboot with AOF; the replica is back 15 s before the primary."""
@@ -282,6 +295,7 @@ def reboot_replica_first(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story(TradeOff("The primary has writes on disk that the replica is known to lack, so cfgserver does not promote the replica. "
                 "If the primary does not return, an operator runs `cfgserver failover --allow-old-data`.", extra_downtime_s=15))
 def reboot_with_stale_replica(d: Deployment) -> None:
@@ -295,6 +309,7 @@ def reboot_with_stale_replica(d: Deployment) -> None:
     primary.start()
 
 
+@also_without_rewrites
 @story()
 def power_cut_with_aof(d: Deployment) -> None:
     """All instances lose power; only the replicas return, with their AOF."""
@@ -306,6 +321,7 @@ def power_cut_with_aof(d: Deployment) -> None:
         replica.start()
 
 
+@also_without_rewrites
 @story()
 def power_cut_without_persistence(d: Deployment) -> None:
     """All instances of a cache lose power; only the replicas return, empty."""
@@ -319,6 +335,7 @@ def power_cut_without_persistence(d: Deployment) -> None:
         replica.start()
 
 
+@also_without_rewrites
 @story()
 def crash_after_power_cut(d: Deployment) -> None:
     """Two of three instances return empty from a power cut and resynchronise; then the primary dies."""
@@ -334,6 +351,7 @@ def crash_after_power_cut(d: Deployment) -> None:
     (d.published_primary() or primary).kill()
 
 
+@also_without_rewrites
 @story()
 def cold_start_after_failover(d: Deployment) -> None:
     """Nodes and instances restart after a failover; the configuration files still name the first primary."""
@@ -350,6 +368,7 @@ def cold_start_after_failover(d: Deployment) -> None:
     d.start_nodes()
 
 
+@also_without_rewrites
 @story()
 def operator_promotes_last_copy(d: Deployment) -> None:
     """Two primaries die in turn; the first returns with its AOF, and the operator forces a failover to it."""

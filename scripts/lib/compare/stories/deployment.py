@@ -60,8 +60,9 @@ def time_of_day(monotonic_s: float) -> str:
 
 
 class Deployment:
-    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event) -> None:
+    def __init__(self, workspace: Workspace, plane: Sentinel | Cfgserver, cancelled: threading.Event, *, rewrites_config: bool = True) -> None:
         self.workspace, self.plane, self.cancelled = workspace, plane, cancelled
+        self.rewrites_config = rewrites_config
         self.group_name = GROUP
         self.has_defaults = isinstance(plane, InitCluster | PlainSentinel)
         self.down_after_ms = SENTINEL_DOWN_AFTER_MS if self.has_defaults else DOWN_AFTER_MS
@@ -76,6 +77,8 @@ class Deployment:
               down_after_ms: int | None = None) -> list[Instance]:
         """Starts everything. Returns the instances, the primary first. `down_after_ms` is ignored in a comparison of the defaults."""
         self.workload = workload or self.workload
+        # Sentinel always sends CONFIG REWRITE, so the files must be put back for both systems to meet the same restarts.
+        static_config = static_config or not self.rewrites_config
         primary = Instance(self.workspace, config, static_config)
         self.instances.append(primary)
         self.workload.populate(primary)
@@ -83,11 +86,13 @@ class Deployment:
             self.instances.append(Instance(self.workspace, [*config, f"replicaof 127.0.0.1 {primary.port}"], static_config))
         members = Members(self.group_name, primary, self.instances[1:])
         self.plane.start()
-        if self.has_defaults:
-            self.monitor(members, [])
-        else:
+        settings: list[object] = []
+        if not self.has_defaults:
             self.down_after_ms = down_after_ms or self.down_after_ms
-            self.monitor(members, ["down-after-milliseconds", self.down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS])
+            settings += ["down-after-milliseconds", self.down_after_ms, "failover-timeout", FAILOVER_TIMEOUT_MS]
+        if not self.rewrites_config and isinstance(self.plane, Cfgserver):
+            settings += ["config-rewrite", "no"]
+        self.monitor(members, settings)
         self.clients = self.workload.start(lambda: look_up(self.plane.ports, self.group_name))
         wait_until("the first write", 10, self.clients[0].is_served)
         self.sleep(WARM_UP_S)

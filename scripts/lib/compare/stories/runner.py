@@ -42,7 +42,7 @@ def run(story: Story, plane: PlaneType, logs: Path, cancelled: threading.Event) 
     with contextlib.ExitStack() as cleanup:
         workspace = cleanup.enter_context(Workspace())
         cleanup.callback(save_logs, Path(workspace.folder), logs)
-        deployment = Deployment(workspace, plane(workspace), cancelled)
+        deployment = Deployment(workspace, plane(workspace), cancelled, rewrites_config=story.rewrites_config)
         cleanup.callback(deployment.close)
         try:
             story.steps(deployment)

@@ -1,7 +1,7 @@
 """The definition of a story."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stories.deployment import Deployment
 from stories.verdict import NO_TRADE_OFF, TradeOff
@@ -20,6 +20,8 @@ class Story:
     """Against Sentinel, with no setting on either side."""
     earlier_defaults_trade_off: TradeOff
     """Against an earlier cfgserver, with no setting on either side."""
+    rewrites_config: bool = True
+    """If not, cfgserver has `config-rewrite no`, and under either system each instance restarts with its first redis.conf."""
 
 
 STORIES: dict[str, Story] = {}
@@ -43,3 +45,11 @@ def story(trade_off: TradeOff = NO_TRADE_OFF, with_defaults: TradeOff = NO_TRADE
         return steps
 
     return register
+
+
+def also_without_rewrites(steps: Steps) -> Steps:
+    """Registers a story in which instances restart a second time, as NAME-no-rewrite. Goes above `@story`."""
+    first = STORIES[name_of(steps)]
+    name = f"{first.name}-no-rewrite"
+    STORIES[name] = replace(first, name=name, summary=f"As `{first.name}`, with `config-rewrite no`", rewrites_config=False)
+    return steps
