@@ -157,6 +157,12 @@ listed_enum! {
         RecoveryDoesNotWait,
         /// The append-only file of a restarted primary is preferred to a replica that kept running.
         FileBeforeRunningReplica,
+        /// A failover gives up writes that are known to be on a disk when its timer ends.
+        DiskNotAwaited,
+        /// A member that restarts with more than its group has is resynced.
+        SurplusOverwritten,
+        /// The replicas of a primary whose process has ended stay free to resync from the next one.
+        ReplicasLeftExposed,
     }
 }
 

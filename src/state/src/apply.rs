@@ -136,7 +136,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             failover::adopt(change.idle_group(*group, *on)?, change, *primary, proof)?
         }
         Command::Repaired { group, on, member, was_primary } => {
-            failover::repaired(&change.group_at_version(*group, *on)?, change, *member, *was_primary)
+            failover::repaired(change.group_at_version(*group, *on)?, change, *member, *was_primary)
         }
         Command::Bridge { group, on, bridges } => bridges::put(change.idle_group(*group, *on)?, change, bridges),
         Command::Keep { keepers } => bridges::assign_keepers(change, keepers),

@@ -446,9 +446,13 @@ pub(super) fn adopt(
     Ok(())
 }
 
-pub(super) fn repaired(group: &Group, change: &mut ApplyContext<'_>, member: Address, was_primary: bool) {
-    let replica = replica_of(group, member);
+pub(super) fn repaired(mut group: Group, change: &mut ApplyContext<'_>, member: Address, was_primary: bool) {
+    let replica = replica_of(&group, member);
     let kind = if was_primary { EventKind::ConvertToReplica(replica) } else { EventKind::FixReplica(replica) };
     change.emit(group.id, kind);
     change.mark_changed();
+    // If the member restarts before it is seen in sync, its files may have the primary's data, to which the cutoff does not apply.
+    if group.members.get_mut(&member).is_some_and(|record| record.cutoff.take().is_some()) {
+        change.put_unversioned(group);
+    }
 }

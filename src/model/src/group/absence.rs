@@ -16,8 +16,9 @@ pub enum Cutoff {
     },
     /// The group went on with data that may lack writes of the member, and nobody had accepted that.
     GivenUp {
-        /// The number of keys that the group went on with.
-        keys: u64,
+        /// The number of keys that the group went on with; `None` if the member's keys are from another time.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keys: Option<u64>,
         /// The replication offset of that data; `None` if it showed none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,

@@ -16,7 +16,7 @@ use cfgserver_state::FILES_LEVEL;
 
 use crate::planner::durations::{ROUNDING_MS, SHORT_GAP_MS};
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::history::{FormerStream, History};
+use crate::planner::facts::history::{FormerStream, History, Kinship};
 use crate::planner::facts::member::{Link, MemberFacts};
 use crate::planner::facts::missing_keys::is_only_pings;
 
@@ -35,6 +35,9 @@ pub(crate) enum Gap {
 }
 
 pub(crate) fn gap(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Gap {
+    if let Some(source) = restarted_source(facts, replica) {
+        return gap(facts, source);
+    }
     let (info, away_ms, is_from_files) = (&*replica.info, away_ms(facts, replica), replica.is_from_files());
     let lag_ms = Some(lag_ms(facts, replica)).filter(|ms| is_from_files || *ms > SHORT_GAP_MS);
     let is_dated = match info.aof {
@@ -50,6 +53,13 @@ pub(crate) fn gap(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Gap {
     // A demoted primary still has every write. An unknown gap makes the failover wait until it is reinstated.
     let is_demoted = facts.state.demoted.is_some() && facts.accepts_commands(facts.group.primary);
     if is_demoted && (is_from_files || gap > Gap::Idle) { Gap::Unknown } else { gap }
+}
+
+/// Returns the member whose files a replica has copied, if that is not the primary. The replica's link then says nothing about its age.
+fn restarted_source<'f, 'a>(facts: &'f Facts<'a>, replica: &MemberFacts<'_>) -> Option<&'f MemberFacts<'a>> {
+    let source = facts.member(facts.group.upstream_replica(&replica.info)?)?;
+    let has_copied = replica.link.has_replicated() && Kinship::between(&replica.info, &source.info) == Kinship::Same;
+    (has_copied && source.is_from_files() && replica.history != History::Current).then_some(source)
 }
 
 /// Returns for how long the primary is known to have taken writes that a member lacks.

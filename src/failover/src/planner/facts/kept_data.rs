@@ -47,5 +47,11 @@ fn keys_before(info: &InstanceInfo, earlier: &KeyCount) -> u64 {
 /// Returns the cutoff of the members that may have more than the data with which the group goes on.
 pub(crate) fn given_up_for(group: &Group, successor: &MemberFacts<'_>) -> Cutoff {
     let shown = data_position(group, &successor.info);
-    Cutoff::GivenUp { keys: successor.info.keys, offset: shown.map(|at| at.offset) }
+    Cutoff::GivenUp { keys: Some(successor.info.keys), offset: shown.map(|at| at.offset) }
+}
+
+/// Returns where the snapshot of a successor ends, if it has nothing else and shows that.
+pub(crate) fn end_of_snapshot(group: &Group, successor: &MemberFacts<'_>) -> Option<u64> {
+    let shown = data_position(group, &successor.info).filter(|_| successor.is_from_files());
+    shown.map(|at| at.offset)
 }

@@ -7,10 +7,11 @@
 use cfgserver_model::{Address, AofState, Instant, ReplicationPosition, SeenWrite, has_writes_between};
 
 use crate::planner::facts::age;
-use crate::planner::facts::age::TOGETHER_MS;
+use crate::planner::facts::age::{Gap, TOGETHER_MS};
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::data_position;
-use crate::planner::facts::member::MemberFacts;
+use crate::planner::facts::identity::was_primary;
+use crate::planner::facts::member::{Link, MemberFacts};
 
 /// Whether a replica lacks a write that `holder` has on its disk.
 pub(crate) fn lacks_write_of(facts: &Facts<'_>, replica: &MemberFacts<'_>, holder: Address) -> bool {
@@ -22,6 +23,12 @@ pub(crate) fn lacks_write_of(facts: &Facts<'_>, replica: &MemberFacts<'_>, holde
     let may_have_recorded = !facts.is_ephemeral(holder) && (holder == facts.group.primary || may_append(facts, holder));
     let recorded = replica.record.missed.as_deref().filter(|_| may_have_recorded);
     is_seen || recorded.is_some_and(|missed| shown.as_ref().is_none_or(|own| is_before(facts, own, missed)))
+}
+
+/// Whether a member is on record as having missed a write that is earlier than any which `other` has missed.
+pub(crate) fn has_missed_more(member: &MemberFacts<'_>, other: &MemberFacts<'_>) -> bool {
+    let missed_from = |member: &MemberFacts<'_>| member.record.missed.as_ref().map_or(u64::MAX, |write| write.offset);
+    missed_from(member) < missed_from(other)
 }
 
 /// Whether data that ends at `own` lacks a write that ends at `write`. No other stream of the group has the writes of the present one.
@@ -47,7 +54,9 @@ fn write_on_disk<'a>(facts: &Facts<'a>, holder: Address) -> Option<&'a SeenWrite
     let trail = &facts.sighting(facts.group.primary)?.continuity.writes;
     let has_aof = facts.info(holder)?.0.aof != AofState::Off;
     if holder == facts.group.primary {
-        return if has_aof { trail.latest.as_ref() } else { trail.saved.as_ref() };
+        // An instance without save points writes a snapshot only for a full resync.
+        let saved = trail.saved.as_ref().filter(|_| !facts.is_ephemeral(holder));
+        return if has_aof { trail.latest.as_ref() } else { saved };
     }
     let latest = trail.latest.as_ref().filter(|_| has_aof)?;
     let has_received = !is_absent(facts, holder) || left_at(facts, holder).is_some_and(|at| at >= latest.seen_at);
@@ -57,10 +66,13 @@ fn write_on_disk<'a>(facts: &Facts<'a>, holder: Address) -> Option<&'a SeenWrite
 /// Whether a replica is not known to receive the primary's writes now.
 pub(crate) fn is_absent(facts: &Facts<'_>, address: Address) -> bool {
     let answers = facts.is_connected(address) && facts.sees_up(address);
-    !answers
-        || !facts
-            .member(address)
-            .is_some_and(|replica| replica.is_in_sync() && facts.is_read_since_last_switch(replica))
+    let Some(replica) = facts.member(address).filter(|_| answers) else {
+        return true;
+    };
+    // A former primary that has restarted as a master passes on its own files.
+    let source = facts.group.upstream_replica(&replica.info).and_then(|source| facts.member(source));
+    let has_stray_source = source.is_some_and(|source| source.link == Link::Master);
+    has_stray_source || !replica.is_in_sync() || !facts.is_read_since_last_switch(replica)
 }
 
 /// Returns when an absent member was last in sync, or the primary, as far as this node has seen that.
@@ -80,4 +92,43 @@ pub(crate) fn missed_while_absent<'a>(facts: &Facts<'a>, address: Address) -> Op
     let holders = facts.unquarantined().filter(|holder| *holder != address);
     let mut writes = holders.filter_map(|holder| write_on_disk(facts, holder));
     writes.find(|write| write.seen_at >= left_at).map(|write| &write.position)
+}
+
+/// Whether a former primary has restarted as a master with less than the primary's files may have, while the primary is away or
+/// is about to resync from it. That happens if neither has saved its role: the primary's `redis.conf` then still names the former one.
+pub(crate) fn would_overwrite_primary(facts: &Facts<'_>, master: &MemberFacts<'_>) -> bool {
+    let primary = facts.group.primary;
+    if !is_restarted_former_primary(facts, master) || facts.is_ephemeral(primary) {
+        return false;
+    }
+    let is_known_to_lack = lacks_write_of(facts, master, primary);
+    match facts.demoted_primary() {
+        Some(demoted) => is_about_to_resync(demoted, master) && (is_known_to_lack || is_ahead(facts, demoted, master)),
+        None => is_primary_away(facts) && (is_known_to_lack || age::gap(facts, master) > Gap::Idle),
+    }
+}
+
+/// Whether a former primary is a master only because its `redis.conf` says so.
+fn is_restarted_former_primary(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    let promoted_at = facts.sighting(member.address).and_then(|seen| seen.continuity.promoted_at);
+    let was_promoted = promoted_at.is_some() || member.record.promoted;
+    let is_stray = member.link == Link::Master && member.is_from_files() && !member.info.loading;
+    is_stray && !was_promoted && member.is_trusted() && was_primary(facts.group, member.address)
+}
+
+fn is_primary_away(facts: &Facts<'_>) -> bool {
+    let is_lost = facts.group.outage.is_some() || facts.state.ended_primary.is_some();
+    is_lost && facts.group.failover.is_none() && !facts.is_connected(facts.group.primary)
+}
+
+/// Whether a member has restarted as a replica of `master`, and still has its own files.
+fn is_about_to_resync(member: &MemberFacts<'_>, master: &MemberFacts<'_>) -> bool {
+    let info = &member.info;
+    let has_its_files = if info.loading { !info.sync_in_progress } else { info.keys > 0 };
+    member.is_from_files() && has_its_files && info.primary == Some(master.address)
+}
+
+fn is_ahead(facts: &Facts<'_>, member: &MemberFacts<'_>, other: &MemberFacts<'_>) -> bool {
+    let positions = data_position(facts.group, &member.info).zip(data_position(facts.group, &other.info));
+    positions.is_some_and(|(own, others)| has_writes_between(others.offset, own.offset))
 }

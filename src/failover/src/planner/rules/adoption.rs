@@ -7,6 +7,7 @@ use crate::planner::facts::history::{Extent, Kinship};
 use crate::planner::facts::member::{Link, MemberFacts};
 use crate::planner::facts::names::address_in_doubt;
 use crate::planner::facts::succession::{common_source, needs_unanimity};
+use crate::planner::rules::waiting::endangers_primary;
 
 /// Detects an external switch in mode `observe`: one member became a master, and the recorded
 /// primary is down, is a replica, or has lost all its replicas to that member. (In a manual
@@ -40,7 +41,8 @@ fn all_others_follow(facts: &Facts<'_>, master: Address) -> bool {
 /// Detects a manual switch in which the recorded primary was pointed at a master that has been in sync with the group.
 pub(crate) fn followed_by_primary(facts: &Facts<'_>) -> Option<Address> {
     let master = facts.member(facts.demoted_primary()?.info.primary?)?;
-    (is_synced_master(facts, master) && may_adopt(facts, master.address)).then_some(master.address)
+    let is_switch = is_synced_master(facts, master) && !endangers_primary(facts, master);
+    (is_switch && may_adopt(facts, master.address)).then_some(master.address)
 }
 
 /// Returns the master whose data the recorded primary has copied, even if that master was never seen in sync with the group.

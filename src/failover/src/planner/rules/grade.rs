@@ -11,6 +11,8 @@
 //! A grade rests on run ids, replication ids, offsets and times, on whether the member has any keys, and on the dropped keys that
 //! `facts/missing_keys.rs` finds.
 
+use cfgserver_model::AofState;
+
 use crate::planner::case::{Case, Decision};
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::holding::{Holding, has_former_sync_file, has_group_data};
@@ -77,6 +79,10 @@ pub(crate) fn objection(facts: &Facts<'_>, purpose: SelectionPurpose, replica: &
         }
         Holding::Resyncing => return Some(without_copy(facts, replica, Ineligible::Resyncing)),
         Holding::OtherData => return Some(without_copy(facts, replica, Ineligible::NeverInSync)),
+        // The file of a queue may have no keys. Only an operator can tell that from a loss, and needs the command.
+        Holding::NothingReceived if replica.is_from_files() && replica.info.aof == AofState::InUse => {
+            return Some(without_copy(facts, replica, Ineligible::StaleAfterRestart));
+        }
         Holding::NothingReceived => return Some(without_copy(facts, replica, Ineligible::NothingReceived)),
     };
     let age = freshness::staleness(facts, purpose, replica);

@@ -5,6 +5,7 @@ use cfgserver_model::{Address, DurationMs, Group, Instant, RunId};
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::facts::group::Facts;
+use crate::planner::facts::member::Link;
 use crate::planner::facts::succession::needs_unanimity;
 use crate::planner::rules::reinstate::Reinstatement;
 use crate::planner::rules::restore::Correction;
@@ -79,7 +80,8 @@ pub(crate) fn with_selection(facts: &Facts<'_>, selection: &Selection) -> Decisi
         return Case::PromotedByHand.so(Remedy::Correct(Correction::Adopt(master)));
     }
     if let Some((candidate, run_id)) = &selection.chosen {
-        return match awaits_primary_until(facts.input, facts.state, *candidate, facts.now) {
+        let awaited_until = awaits_primary_until(facts.input, facts.state, *candidate, facts.now);
+        return match awaited_until.or_else(|| awaits_votes_until(facts)) {
             Some(until) => Case::PrimaryMayReappear.so(Remedy::AwaitPrimary(until)),
             None => selection.case().so(Remedy::Promote(*candidate, run_id.clone())),
         };
@@ -91,6 +93,13 @@ pub(crate) fn with_selection(facts: &Facts<'_>, selection: &Selection) -> Decisi
         Some(master) => Case::FollowsMaster.so(Remedy::AdoptSource(master)),
         None => selection.case().so(Remedy::AwaitCandidate),
     }
+}
+
+/// Returns until when the other nodes may not have noticed that the primary is back, after a failover has waited for it.
+fn awaits_votes_until(facts: &Facts<'_>) -> Option<Instant> {
+    let primary = facts.primary().filter(|primary| primary.link == Link::Master && facts.sees_up(primary.address))?;
+    let until = facts.sighting(primary.address)?.continuity.ready_at.plus(MINORITY_SETTLE_MS);
+    (has_waited(facts.group) && facts.now < until).then_some(until)
 }
 
 /// Whether an attempt to fail over has already ended without a switch in this outage.

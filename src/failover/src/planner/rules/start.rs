@@ -164,11 +164,13 @@ fn is_newer(facts: &Facts<'_>, replica: &MemberFacts<'_>, saved_at: Instant) -> 
     if replica.link == Link::Master || replica.is_from_files() || home::check(facts, replica.address).is_err() {
         return false;
     }
+    // The leader disconnects the replicas of a primary whose process has ended.
+    let has_followed_primary = replica.info.primary == Some(facts.group.primary) || replica.info.has_stepped_down();
     match grade_data(facts, SelectionPurpose::Forced, replica) {
         Ok(DataGrade::Current) => true,
         // The replica synced from a process that no node saw. At the primary's address, that process also wrote
         // the primary's files; any other source proves nothing about them.
-        Ok(DataGrade::Unverified) if replica.info.primary != Some(facts.group.primary) => false,
+        Ok(DataGrade::Unverified) if !has_followed_primary => false,
         Ok(DataGrade::Unverified) if age::gap(facts, replica) == Gap::None => true,
         Ok(DataGrade::Recent | DataGrade::Incomplete | DataGrade::Behind | DataGrade::Unverified) => {
             age::current_until(facts, replica).is_some_and(|until| until > saved_at.plus(ROUNDING_MS))

@@ -4,6 +4,7 @@
 //!
 //! Unless a user has set that limit, no timer gives up a write that is known to be on a disk.
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::settings::ACCEPT_LOSS_AFTER;
 use cfgserver_model::{Address, DurationMs, GroupConfig, Instant, Member, Timestamp, Verdict};
 
@@ -13,7 +14,7 @@ use crate::planner::facts::age;
 use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Process};
-use crate::planner::facts::missed_writes::lacks_write_of;
+use crate::planner::facts::missed_writes::{lacks_write_of, would_overwrite_primary};
 use crate::planner::rules::eligibility::DataGrade;
 use crate::planner::rules::freshness;
 use crate::planner::rules::purpose::SelectionPurpose;
@@ -86,6 +87,11 @@ pub(crate) fn keeps_writes_on_disks(facts: &Facts<'_>, member: &MemberFacts<'_>)
     !has_own_limit && !group.manages_minimum() && !facts.primary().unwrap_or(member).info.is_cache()
 }
 
+/// Whether a member must stop being a master, so that the primary cannot resync from it when it returns.
+pub(crate) fn endangers_primary(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    !facts.input.is_failover_off() && would_overwrite_primary(facts, member) && keeps_writes_on_disks(facts, member)
+}
+
 /// Returns a member that may return, and has a write on its disk that the replica is known to lack.
 fn holder_of_missing_write(
     facts: &Facts<'_>,
@@ -93,7 +99,7 @@ fn holder_of_missing_write(
     replica: &MemberFacts<'_>,
     grade: DataGrade,
 ) -> Option<Address> {
-    if !keeps_writes_on_disks(facts, replica) {
+    if !keeps_writes_on_disks(facts, replica) || defects::is_on(Mutation::DiskNotAwaited) {
         return None;
     }
     let mut awaited = instances_with_more(facts, purpose, replica, grade).into_iter();

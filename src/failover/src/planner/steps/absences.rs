@@ -23,6 +23,10 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
     }
     for (address, known) in facts.group.replicas() {
         let mut updated = changes.get(address).unwrap_or(known).clone();
+        if updated.quarantine.is_some() && !updated.is_held() {
+            // Nothing that an unrelated process shows is the member's.
+            continue;
+        }
         let is_released = known.is_held() && !updated.is_held();
         if is_released || !is_absent(facts, *address) {
             updated.missed = None;
@@ -32,6 +36,9 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             {
                 updated.missed = missed_while_absent(facts, *address).cloned().map(Arc::new);
             }
+            if !updated.is_held() && gets_primarys_data(facts, *address, known, &updated) {
+                updated.cutoff = None;
+            }
             if let Some(cutoff) = new_cutoff(facts, changes, *address) {
                 updated.cutoff = Some(cutoff.after(updated.cutoff));
             }
@@ -40,6 +47,20 @@ pub(crate) fn record(facts: &Facts<'_>, changes: &mut BTreeMap<Address, Member>)
             changes.insert(*address, updated);
         }
     }
+}
+
+/// Whether a member has just resynced, or has restarted and is about to. If it restarts again before it is seen in sync, its files may
+/// have the primary's data, to which the cutoff does not apply.
+fn gets_primarys_data(facts: &Facts<'_>, address: Address, known: &Member, updated: &Member) -> bool {
+    let Some(member) = facts.member(address) else {
+        return false;
+    };
+    if member.link.has_replicated() && updated.lineage != known.lineage {
+        return true;
+    }
+    let primary = facts.group.primary;
+    let serves = facts.is_connected(primary) && facts.primary().is_some_and(|primary| facts.is_healthy_master(primary));
+    serves && updated.run_id != known.run_id && member.info.primary == Some(primary)
 }
 
 fn new_cutoff(facts: &Facts<'_>, changes: &BTreeMap<Address, Member>, address: Address) -> Option<Cutoff> {

@@ -35,7 +35,8 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             if blocked_at.is_none_or(|at| builder.is_due(at.plus(RENEW_MS))) {
                 builder.order_with_backoff(instance, Order::BlockWrites { ms: PAUSE_MS });
             }
-        } else if blocked_at.is_some() && !is_tracked(builder, address) {
+        } else if blocked_at.is_some() && member.is_trusted() && !is_tracked(builder, address) {
+            // A quarantined process gets no order, and its pause ends by itself.
             builder.order_with_backoff(instance, Order::Unpause);
         }
     }

@@ -2,15 +2,19 @@
 //!
 //! - The replicas of a primary whose process has ended would resync from its next process before that is compared with them. A
 //!   [repair](super::repair) or a failover attaches them again.
+//! - A former primary that has restarted as a master with older data would overwrite a primary whose `redis.conf` still names it.
 //! - A member with a [surplus](crate::planner::facts::surplus) stays disconnected until an operator decides.
 
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{DurationMs, Failover, GroupMode, Instant};
 
 use crate::planner::facts::ended_process::NOTICE_MS;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::holding::has_group_data;
+use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::order::{Action, Order};
+use crate::planner::rules::waiting::endangers_primary;
 use crate::planner::steps::plan_builder::{LastOrderStatus, PlanBuilder};
 
 /// How often a replica is read until it has noticed the end. A service manager restarts Redis after 100 ms.
@@ -21,9 +25,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     if group.config.mode == GroupMode::Observe || group.failover.as_ref().is_some_and(Failover::is_undecided) {
         return;
     }
-    let ended_at = exposed_since(facts);
+    let ended_at = exposed_since(facts).filter(|_| !defects::is_on(Mutation::ReplicasLeftExposed));
     for replica in facts.replicas().filter(|replica| facts.is_connected(replica.address)) {
-        if replica.identity.is_held() {
+        if replica.identity.is_held() || endangers_primary(facts, replica) || is_disconnected_stray(facts, replica) {
             hold(builder, replica);
         } else if let Some(ended_at) = ended_at
             && would_resync(facts, replica)
@@ -33,6 +37,13 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
 }
 
+/// Whether a former primary has been disconnected since it restarted. Its clients must then look the primary up again.
+fn is_disconnected_stray(facts: &Facts<'_>, member: &MemberFacts<'_>) -> bool {
+    let has_stepped_down = member.is_from_files() && member.info.has_stepped_down() && !facts.group.manages_minimum();
+    has_stepped_down && member.is_trusted() && was_primary(facts.group, member.address)
+}
+
+/// Disconnects a member from its source, and then its clients from it.
 fn hold(builder: &mut PlanBuilder<'_>, member: &MemberFacts<'_>) {
     let instance = (member.address, &member.info.run_id);
     if member.record.quarantine.is_some() && !member.record.is_held() {

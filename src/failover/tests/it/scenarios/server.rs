@@ -369,7 +369,11 @@ impl Server {
             keys: self.keys,
             volatile_keys: 0,
             loaded: self.loaded,
-            aof: if self.disk == Disk::AppendOnly { AofState::InUse } else { AofState::Off },
+            aof: match self.disk {
+                Disk::AppendOnly if self.loaded == LoadedKeys::Snapshot(0) && !self.ever_linked => AofState::Created,
+                Disk::AppendOnly => AofState::InUse,
+                _ => AofState::Off,
+            },
             aof_bytes: 0,
             aof_base_bytes: 0,
             evicted_keys: self.evicted_keys,
@@ -440,6 +444,11 @@ pub(super) fn replicate(servers: &mut BTreeMap<Address, Server>, now: u64) {
         if server.linked_to != primary.starts {
             server.linked_to = primary.starts;
             lose_link(server, now);
+        }
+        // An instance that has stepped down answers `NOMASTERLINK`.
+        if !server.link_up && primary.follows == Some(NOWHERE) {
+            server.syncing_until = None;
+            continue;
         }
         if !server.link_up && server.syncing_until.is_none() {
             let related = server.lineage.related(&primary.lineage) && server.offset <= primary.offset;

@@ -78,7 +78,7 @@ fn held_member() -> Member {
     Member {
         quarantine: Some(Quarantine::MORE_DATA.into()),
         missed: Some(ReplicationPosition { replid: "e".repeat(40).into(), offset: 1_100 }.into()),
-        cutoff: Some(Cutoff::GivenUp { keys: 10, offset: Some(1_000) }),
+        cutoff: Some(Cutoff::GivenUp { keys: Some(10), offset: Some(1_000) }),
         ..member()
     }
 }
