@@ -1,5 +1,6 @@
 //! Clients of the nodes: subscribers, lookers and operators, each over a real session and real requests.
 
+mod on_call;
 mod operators;
 mod parents;
 mod planned_work;
@@ -18,6 +19,7 @@ use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{Address, GroupName, Instant, NodeId};
 use cfgserver_protocol::Write;
 use cfgserver_state::sentinel::{RenderedEvent, render_event};
+pub(crate) use on_call::{HELD_ATTACHED, HELD_PROMOTED, WAIT_ENDED};
 pub(crate) use parents::Parent;
 pub(crate) use proxies::{Proxy, Step};
 use view::with_view;

@@ -2,15 +2,16 @@
 //! that invariants look at.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, InstanceInfo, NodeId};
+use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId};
 use cfgserver_test_support::chance::Chance;
 
 use crate::digest::Digest;
 use crate::event::{Event, Reached};
 use crate::fact::Fact;
+use crate::invariants::InfoReply;
 use crate::log::Log;
 use crate::net::Net;
 use crate::queue::Queue;
@@ -34,6 +35,10 @@ pub(crate) struct Core {
     pub(crate) story: Story,
     /// What happened since the invariants looked last.
     pub(crate) facts: Vec<Fact>,
+    /// The replies to INFO that have reached a node, by instance.
+    pub(crate) replies: BTreeMap<Index, Vec<InfoReply>>,
+    /// The groups whose leader has last decided to wait for writes on a disk.
+    pub(crate) waiting_for_disks: BTreeSet<GroupId>,
     /// Of all committed entries and orders, with their times.
     pub(crate) decisions: Digest,
     next_serial: u64,
@@ -61,6 +66,8 @@ impl Core {
             coverage: Coverage::default(),
             story,
             facts: Vec::new(),
+            replies: BTreeMap::new(),
+            waiting_for_disks: BTreeSet::new(),
             decisions: Digest::default(),
             next_serial: 0,
             changed_at: START,
@@ -138,6 +145,18 @@ impl Core {
     /// Bytes from an instance get to a node.
     pub(crate) fn comes_from(&self, node: NodeId, server: Index) -> bool {
         self.net.server_reaches(node, server) && self.fleet.servers[server].host_up
+    }
+
+    /// Records the present if the instance is a committed primary that serves, and that no partition hides from a node.
+    pub(crate) fn note_service(&mut self, who: Index) {
+        let server = &self.fleet.servers[who];
+        if !server.serves(self.now) || server.hung(self.now) {
+            return;
+        }
+        let is_reached = (1..=self.net.nodes).all(|node| self.goes_to(node, who) && self.comes_from(node, who));
+        if is_reached && self.log.state().groups().any(|group| self.fleet.member(group, group.primary) == Some(who)) {
+            self.fleet.note_service(who);
+        }
     }
 
     /// Bytes of a connection got lost: what comes after them is not read any more.

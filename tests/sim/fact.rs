@@ -35,6 +35,12 @@ pub(crate) enum Fact {
         /// The state that the leader had applied.
         applied: Arc<State>,
     },
+    /// A leader decides that a failover waits for writes on a disk.
+    WaitsForDisk {
+        group: GroupId,
+        /// The state that the leader had applied.
+        applied: Arc<State>,
+    },
     /// Planned work begins to move a primary.
     PlannedMove {
         group: GroupId,
@@ -140,6 +146,10 @@ pub(crate) enum Fact {
         asked_at: u64,
     },
     Overwritten(Overwritten),
+    /// An operator has sent `REPLICAOF` to an instance.
+    ByHand {
+        server: Index,
+    },
     /// An instance that clients were told is the primary has accepted a write.
     WriteAccepted {
         server: Index,

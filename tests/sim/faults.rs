@@ -2,6 +2,7 @@
 
 mod histories;
 mod instances;
+mod maintenance;
 mod model;
 mod network;
 mod nodes;
@@ -79,6 +80,20 @@ pub(crate) enum Fault {
     PrimaryLosesPower,
     ServerLosesPower,
     AllLosePower,
+    /// An operator stops all instances one after the other, and starts the last one late.
+    StopInTurn,
+    RollingRestart,
+    NextRestart {
+        group: usize,
+        left: Vec<Index>,
+    },
+    ShutDown {
+        who: Index,
+    },
+    /// An operator starts an instance. Unlike a restart after a crash, that is void once the faults are over.
+    StartUp {
+        who: Index,
+    },
     ForGood,
     FileRewritten,
     FileReplaced,
@@ -219,6 +234,25 @@ pub(crate) const WORKLOAD_KINDS: &[FaultKind] = &[
     (Fault::Restore, "fault: restore"),
 ];
 
+/// What happens first in the workloads that restart a whole group. All but the first kind are the harmless look-alikes.
+pub(crate) const GROUP_RESTART_KINDS: &[FaultKind] = &[
+    (Fault::StopInTurn, "fault: all instances are stopped in turn"),
+    (Fault::StopInTurn, "fault: all instances are stopped in turn"),
+    (Fault::StopInTurn, "fault: all instances are stopped in turn"),
+    (Fault::StopInTurn, "fault: all instances are stopped in turn"),
+    (Fault::RollingRestart, "fault: rolling restart"),
+    (Fault::AllLosePower, "fault: power cut of all instances"),
+];
+
+/// What else may happen in those.
+pub(crate) const BESIDE_GROUP_RESTART_KINDS: &[FaultKind] = &[
+    (Fault::LeaderCrash, "fault: leader crash"),
+    (Fault::AllNodesCrash, "fault: all nodes crash"),
+    (Fault::LinkCut, "fault: one replica cut from its primary"),
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::PrimaryEmptied, "fault: primary emptied"),
+];
+
 /// The kinds that the simulator of confirmed writes draws. The first ones end processes and cut no link.
 pub(crate) const CONFIRMED_WRITES_KINDS: &[FaultKind] = &[
     (Fault::PrimaryCrash, "fault: primary crash"),
@@ -286,6 +320,9 @@ impl Simulation {
         if core.settings.mode == Mode::ForGood {
             return core.push(START + from, Event::Fault(Fault::ForGood));
         }
+        if let Some(kind) = core.settings.group_restart {
+            core.push(START + from, Event::Accident(kind));
+        }
         if core.settings.has_large_data() {
             let at = START + core.chance.within(from, until);
             core.push(at, Event::Accident(&(Fault::SlowLoading, "fault: a load of minutes")));
@@ -297,6 +334,7 @@ impl Simulation {
         if self.core.quiet && !matches!(fault, Fault::ServerUp { .. } | Fault::Replace { .. }) {
             return;
         }
+        (0..self.core.fleet.servers.len()).for_each(|who| self.core.note_service(who));
         let any_node = self.core.chance.within(1, self.core.net.nodes);
         let leader = self.core.log.leader.unwrap_or(any_node);
         let group = self.core.chance.index(self.core.settings.groups.len());
@@ -366,6 +404,11 @@ impl Simulation {
                     (0..self.core.fleet.servers.len()).filter(|who| self.core.fleet.servers[*who].home == Some(group));
                 Vec::from_iter(own).into_iter().for_each(|who| self.power_cut(who));
             }
+            Fault::StopInTurn => self.stop_in_turn(group),
+            Fault::RollingRestart => self.begin_rolling_restart(group),
+            Fault::NextRestart { group, left } => self.restart_next(group, left),
+            Fault::ShutDown { who } => self.shut_down(who),
+            Fault::StartUp { who } => self.start_server(who, true),
             Fault::ForGood => self.fail_for_good(),
             Fault::FileRewritten => self.rewrite_file(any_server),
             Fault::FileReplaced => self.replace_file(primary.unwrap_or(any_server)),

@@ -10,7 +10,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     // They reach goals that the first seeds miss.
-    regression_seeds: &[2_126, 2_885, 3_425],
+    regression_seeds: &[1_028, 1_172, 2_126, 2_885, 3_425],
     seeds: 900,
     goals: reached::goals,
     rare_goals: &[

@@ -12,7 +12,7 @@
 //! | 8 a successor needs nothing but the log and the world | `well`, `same_state` |
 //! | 9 identity | `foreign`, `trusted` |
 //! | 10 never promoted | `promotion`, `synced`, `chosen`, `old_data`, `most_history`, `kept` |
-//! | 11 repair is careful | `last_copy`, `addresses`, `parallel` |
+//! | 11 repair is careful | `last_copy`, `on_disk`, `wiped`, `addresses`, `parallel` |
 //! | 12 the old primary is fenced | `fenced`, `paused`, `coordinated` |
 //! | 13 observation is local | no file: what a node shows without a majority is asked of real processes |
 //! | 14 a stalled node does not judge | `window` |
@@ -23,7 +23,7 @@
 //! (`removed`); every switch is in the history (`history`); what proxies route by is the same everywhere, and moves no key
 //! (`topology`, `keys`); planned work takes no last copy, waits when it is told to, and ends (`drained`); instances that join a
 //! group lose only data that was given up (`discarded`), a group keeps its copies while they come and go (`members`), and those
-//! that have left stay away (`left`), a split of a group loses no write (`split`), and a keeper mixes no histories (`prefix`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
+//! that have left stay away (`left`), a split of a group loses no write (`split`), and a keeper mixes no histories (`prefix`); only writes on a disk need an operator (`needed`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
 
 mod acknowledged;
 mod addresses;
@@ -35,6 +35,7 @@ mod confirmed;
 mod coordinated;
 mod discarded;
 mod drained;
+mod evidence;
 mod exemptions;
 mod fence;
 mod fenced;
@@ -51,7 +52,9 @@ mod maintenance;
 mod members;
 mod most_history;
 mod moved;
+mod needed;
 mod old_data;
+mod on_disk;
 mod one_candidate;
 mod one_writer;
 mod parallel;
@@ -72,13 +75,16 @@ mod trusted;
 mod well;
 mod whole;
 mod window;
+mod wiped;
 mod writable;
 
 pub(crate) use confirmed::RECOVERIES;
 pub(crate) use identity::is_reported;
+pub(crate) use needed::{MEMBER_IS_HELD, WAITS_FOR_DISK};
+pub(crate) use on_disk::ACCEPTED_LOSS;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
 use scene::nodes;
-pub(crate) use scene::{Listener, NodeScene, ProxyScene, Received, Scene, leader};
+pub(crate) use scene::{InfoReply, Listener, NodeScene, ProxyScene, Received, Scene, leader};
 pub(crate) use well::lawful_wait_ms;
 
 use crate::fact::Fact;
@@ -119,6 +125,9 @@ impl Invariants {
                 Box::<lease::Lease>::default(),
                 Box::<foreign::Foreign>::default(),
                 Box::<last_copy::LastCopy>::default(),
+                Box::<on_disk::OnDisk>::default(),
+                Box::<wiped::Wiped>::default(),
+                Box::<needed::Needed>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<cancel::Cancel>::default(),
                 Box::<brake::Brake>::default(),
@@ -159,6 +168,9 @@ impl Invariants {
                 Box::<lease::Lease>::default(),
                 Box::<foreign::Foreign>::default(),
                 Box::<last_copy::LastCopy>::default(),
+                Box::<on_disk::OnDisk>::default(),
+                Box::<wiped::Wiped>::default(),
+                Box::<needed::Needed>::default(),
                 Box::<synced::Synced>::default(),
                 Box::<kept::Kept>::default(),
                 Box::<paused::Paused>::default(),
@@ -173,6 +185,7 @@ impl Invariants {
         let mut rules: Vec<Box<dyn Invariant>> = vec![
             Box::new(confirmed::Confirmed::new(mode)),
             Box::<whole::Whole>::default(),
+            Box::<needed::Needed>::default(),
             Box::<writable::Writable>::default(),
             Box::<lease::Lease>::default(),
             Box::<well::Well>::default(),

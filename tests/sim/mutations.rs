@@ -102,6 +102,9 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::RecoveryDoesNotWait
             | Mutation::FileBeforeRunningReplica,
         ) => (simulator == Kind::ConfirmedWrites).then_some(5_000),
+        (_, Mutation::DiskNotAwaited | Mutation::SurplusOverwritten | Mutation::ReplicasLeftExposed) => {
+            (simulator == Kind::Workloads).then_some(3_000)
+        }
         (_, Mutation::CandidateNotFenced) => (simulator == Kind::ConfirmedWrites).then_some(20_000),
         (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites, _) => None,
         (

@@ -4,6 +4,7 @@
 //! ago. What does not live here: the network between nodes and instances, and anything that decides.
 
 mod commands;
+mod disks;
 mod facts;
 mod info;
 mod keeping;
@@ -20,6 +21,7 @@ mod workload;
 use std::collections::BTreeMap;
 
 use cfgserver_model::Address;
+pub(crate) use disks::Acknowledged;
 pub(crate) use keeping::{Continued, Keeping};
 pub(crate) use ledger::{Position, Span};
 pub(crate) use lineages::Lineages;
@@ -76,6 +78,8 @@ pub(crate) struct Fleet {
     /// Writes of single keys, oldest first.
     key_writes: Vec<keys::KeyWrite>,
     ledger: ledger::Ledger,
+    /// The offset and the time up to which each stream was that of a primary in service.
+    served: BTreeMap<u32, (u64, u64)>,
     /// The present, for those.
     pub(crate) now: u64,
     /// What was parsed last of each.
@@ -93,6 +97,8 @@ pub(crate) struct Overwritten {
     pub(crate) source_has_keys: bool,
     /// The acknowledged writes that no other instance has.
     pub(crate) last_copies: Option<Span>,
+    /// Those of them that its files had, oldest first.
+    pub(crate) last_copies_on_disk: Vec<Acknowledged>,
     /// It copies because an order of cfgserver said so.
     pub(crate) ordered: bool,
 }

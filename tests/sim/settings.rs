@@ -4,12 +4,16 @@ use cfgserver_failover::detection::Probing;
 use cfgserver_test_support::chance::Chance;
 
 use crate::faults::{
-    CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, FaultKind, KINDS, Mode, RESTART_KINDS, WHOLE_MS, WORKLOAD_KINDS,
+    BESIDE_GROUP_RESTART_KINDS, CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, FaultKind, GROUP_RESTART_KINDS, KINDS, Mode,
+    RESTART_KINDS, WHOLE_MS, WORKLOAD_KINDS,
 };
 use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.
 const SPLIT_MS: u64 = 6_000;
+
+/// Enough to stop a group in turn, and to start its last instance after the timers of a failover.
+const GROUP_RESTART_MS: u64 = 110_000;
 
 const SLOW_LOAD_MS: (u64, u64) = (2_000, 20_000);
 /// The time that Redis takes for 4 to 12 GiB.
@@ -61,6 +65,8 @@ pub(crate) struct Settings {
     pub(crate) faults: u64,
     /// The kinds that they are drawn from.
     pub(crate) fault_kinds: &'static [FaultKind],
+    /// How a whole group restarts, before those faults.
+    pub(crate) group_restart: Option<&'static FaultKind>,
     /// Operators change things, this often.
     pub(crate) operator_every_ms: u64,
     pub(crate) subscribers: u64,
@@ -116,7 +122,21 @@ pub(crate) struct Workloads {
     pub(crate) saves: bool,
     /// Instances have host names, and a new process may get another address.
     pub(crate) has_names: bool,
-    pub(crate) accept_loss_after_ms: Option<u64>,
+    pub(crate) accept_loss: AcceptLoss,
+    /// The group's `config-rewrite`.
+    pub(crate) rewrites_config: bool,
+    /// How often a save point is due, if that happens within a run.
+    pub(crate) save_every_ms: Option<u64>,
+    /// Instances have `repl-diskless-sync yes`, with the default delay.
+    pub(crate) delays_full_sync: bool,
+}
+
+/// What an operator has made of `accept-loss-after-milliseconds`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AcceptLoss {
+    Unset,
+    AfterMs(u64),
+    Never,
 }
 
 impl Settings {
@@ -137,7 +157,7 @@ impl Settings {
 
     /// Whether that restart is all that happens to a healthy group.
     pub(crate) fn has_only_a_crash(&self) -> bool {
-        self.has_large_data() && self.faults == 0
+        self.has_large_data() && self.faults == 0 && self.group_restart.is_none()
     }
 
     /// Gives some seeds the timings of a cluster that `cfgserver init` has founded, and half of those large data sets. In some of
@@ -205,6 +225,7 @@ impl Settings {
             chaos_ms: chaos_ms(chance, slowest_ms),
             faults: chance.within(1, 7),
             fault_kinds: KINDS,
+            group_restart: None,
             operator_every_ms: *chance.pick(&[0, 0, 3_000, 1_000]),
             subscribers: chance.within(1, 3),
             proxies: *chance.pick(&[0, 1, 1, 2]),
@@ -257,6 +278,7 @@ impl Settings {
 
     /// Three nodes in a good network, without operators, regions or proxies: only instances and leaders fail.
     pub(crate) fn draw_for_workloads(chance: &mut Chance, mode: Mode) -> Self {
+        use AcceptLoss::{AfterMs, Unset};
         use Workload::{Expiring, Growing, IdleQueue, Queue, Steady};
         let group = |chance: &mut Chance| GroupSettings {
             replicas: *chance.pick(&[1, 2, 2]),
@@ -270,7 +292,10 @@ impl Settings {
             workload: *chance.pick(&[Steady, Growing, Queue, Queue, IdleQueue, Expiring]),
             saves: chance.permille(600),
             has_names: chance.permille(300),
-            accept_loss_after_ms: Some(*chance.pick(&[5_000, 20_000])),
+            accept_loss: *chance.pick(&[Unset, Unset, AfterMs(5_000), AfterMs(20_000)]),
+            rewrites_config: chance.permille(750),
+            save_every_ms: *chance.pick(&[None, None, Some(4_000), Some(15_000)]),
+            delays_full_sync: chance.permille(300),
         };
         let groups = if workloads.has_names { 2 } else { 1 };
         // The budget of restarts is spent several times in long histories.
@@ -297,6 +322,7 @@ impl Settings {
             chaos_ms: chance.within(2_000, longest_ms),
             faults: chance.within(1, most_faults),
             fault_kinds: WORKLOAD_KINDS,
+            group_restart: None,
             operator_every_ms: 0,
             subscribers: 0,
             proxies: 0,
@@ -313,8 +339,32 @@ impl Settings {
         settings.within_mode()
     }
 
+    /// All instances of one group with persistence restart, and little else happens. Mostly no setting accepts a loss.
+    pub(crate) fn draw_for_group_restarts(chance: &mut Chance, mode: Mode) -> Self {
+        let mut settings = Self::draw_for_workloads(chance, mode);
+        settings.groups.truncate(1);
+        // With a short down-after, the replica that stopped first is stale, and waits for an operator anyway.
+        settings.groups[0].down_after_ms = *chance.pick(&[2_000, 5_000, 5_000]);
+        let workloads = settings.workloads.map(|workloads| Workloads {
+            saves: true,
+            accept_loss: if chance.permille(750) { AcceptLoss::Unset } else { workloads.accept_loss },
+            rewrites_config: chance.permille(500),
+            ..workloads
+        });
+        Self {
+            chaos_ms: GROUP_RESTART_MS,
+            faults: *chance.pick(&[0, 0, 1, 2]),
+            fault_kinds: BESIDE_GROUP_RESTART_KINDS,
+            group_restart: Some(chance.pick(GROUP_RESTART_KINDS)),
+            workloads,
+            has_odd_instances: false,
+            ..settings
+        }
+    }
+
     /// One group with `confirming-replicas`, in any weather, with partitions of all shapes and with operators.
     pub(crate) fn draw_for_confirmed_writes(chance: &mut Chance, mode: Mode) -> Self {
+        use AcceptLoss::{AfterMs, Never, Unset};
         let weather = Self::draw_for_groups(chance, mode);
         let mut settings = Self::draw_for_workloads(chance, mode);
         let (replicas, confirming) = *chance.pick(&[(1, 1), (2, 1), (2, 1), (2, 1), (2, 2), (4, 1), (4, 2), (4, 2)]);
@@ -326,7 +376,9 @@ impl Settings {
         let workloads = settings.workloads.map(|workloads| Workloads {
             workload: *chance.pick(&[Workload::Steady, Workload::Growing, Workload::Growing, Workload::Queue]),
             has_names: workloads.has_names && !moves,
-            accept_loss_after_ms: *chance.pick(&[None, Some(120_000), Some(120_000), Some(5_000)]),
+            accept_loss: *chance.pick(&[Never, Unset, AfterMs(120_000), AfterMs(5_000)]),
+            // The setting needs files that the nodes may rewrite.
+            rewrites_config: true,
             ..workloads
         });
         let mut settings = Self {
@@ -360,8 +412,7 @@ impl Settings {
 
     /// Whether a fault can outlast `accept-loss-after-milliseconds`.
     pub(crate) fn gives_up_soon(&self) -> bool {
-        let limit_ms = self.workloads.and_then(|workloads| workloads.accept_loss_after_ms);
-        limit_ms.is_some_and(|ms| ms < 60_000)
+        self.workloads.is_some_and(|workloads| matches!(workloads.accept_loss, AcceptLoss::AfterMs(..60_000)))
     }
 
     /// Whether nothing is slow, late or lost but for the faults.

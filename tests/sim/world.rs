@@ -245,6 +245,8 @@ impl Simulation {
             let at = instance.hung_until;
             return self.core.push(at, Event::Pinged(link));
         }
+        self.core.note_service(server);
+        let instance = &self.core.fleet.servers[server];
         let meaning = if instance.loading(now) {
             cfgserver_failover::detection::PingReply::NotReady
         } else {
@@ -292,6 +294,10 @@ impl Simulation {
         let ms = self.core.chance.within(ms / 2, ms + ms / 2);
         self.core.after(ms, Event::WriterTurn { group });
         self.look_at_budget();
+        for who in 0..self.core.fleet.servers.len() {
+            self.core.fleet.save_if_due(who);
+            self.core.note_service(who);
+        }
         if self.core.settings.confirming > 0 {
             return self.write_and_wait();
         }

@@ -69,6 +69,7 @@ impl Simulation {
             return;
         };
         let target = rest.strip_prefix(" --to ").and_then(|rest| rest.split_whitespace().next());
+        let target = target.map(|target| target.trim_end_matches('.'));
         let target = target.map_or_else(String::new, |target| format!(" TO {target}"));
         self.core.coverage.mark(ADVICE_FOLLOWED);
         self.admin_wants(format!("SENTINEL FAILOVER {name} ALLOW-OLD-DATA{target}"));

@@ -2,12 +2,12 @@
 
 use cfgserver_test_support::chance::Chance;
 
-use super::Mode;
+use super::{Fault, Mode};
 use crate::groups;
 use crate::record::Story;
 use crate::redis::{Index, Workload};
 use crate::runner::{History, Run};
-use crate::settings::{GroupSettings, Settings, Workloads};
+use crate::settings::{AcceptLoss, GroupSettings, Settings, Workloads};
 use crate::world::Simulation;
 use crate::world::setup::make_spares;
 
@@ -69,7 +69,29 @@ pub(crate) const HISTORIES: &[History] = &[
             play(settings, timing, story, restarts_twice)
         },
     },
+    History {
+        name: "emptied-primary-restarts-again",
+        fails_with: Some("the last copy on a disk is kept"),
+        run: |timing, story| play(with_defaults(group(1)), timing, story, emptied_primary_restarts_again),
+    },
+    History {
+        name: "pair-stopped-in-turn",
+        fails_with: None,
+        run: |timing, story| play(with_defaults(group(1)), timing, story, stopped_in_turn),
+    },
+    History {
+        name: "flush-cut-from-the-file",
+        fails_with: None,
+        run: |timing, story| play(with_defaults(group(1)), timing, story, file_is_repaired),
+    },
 ];
+
+/// Gives a group append-only files, and no setting that accepts a loss.
+fn with_defaults(mut settings: Settings) -> Settings {
+    settings.appends = true;
+    settings.workloads.iter_mut().for_each(|workloads| workloads.accept_loss = AcceptLoss::Unset);
+    settings
+}
 
 /// One healthy group on Redis 7 with snapshots, whose clients keep adding keys.
 fn group(replicas: u64) -> Settings {
@@ -85,8 +107,15 @@ fn group(replicas: u64) -> Settings {
         strict: false,
         observe: false,
     };
-    let workloads =
-        Workloads { workload: Workload::Growing, saves: true, has_names: false, accept_loss_after_ms: Some(5_000) };
+    let workloads = Workloads {
+        workload: Workload::Growing,
+        saves: true,
+        has_names: false,
+        accept_loss: AcceptLoss::AfterMs(5_000),
+        rewrites_config: true,
+        save_every_ms: None,
+        delays_full_sync: false,
+    };
     Settings {
         groups: vec![group],
         workloads: Some(workloads),
@@ -246,6 +275,55 @@ fn restarts_twice(world: &mut Simulation) -> Outcome {
     world.wait_for_primary(A1)
 }
 
+/// While its replica is stopped, the primary restarts without its files, takes writes, and restarts with those. Only its first process
+/// showed that it had loaded nothing, and the replica is back only for the second.
+fn emptied_primary_restarts_again(world: &mut Simulation) -> Outcome {
+    world.wait(8_000)?;
+    world.stop(A1);
+    world.wait(200)?;
+    world.stop(A0);
+    world.core.fleet.start(A0, false, LOAD_MS, world.core.now);
+    world.wait(10_000)?;
+    world.stop(A0);
+    world.start(A1);
+    world.start(A0);
+    world.wait(5_000)
+}
+
+/// The replica stops three seconds before the primary, which the usual interval of INFO would not show. The nodes restart too, and the
+/// primary starts late. It must still be the primary then.
+fn stopped_in_turn(world: &mut Simulation) -> Outcome {
+    world.wait(5_000)?;
+    world.stop(A1);
+    world.wait(3_000)?;
+    world.stop(A0);
+    world.wait(2_000)?;
+    world.fault(Fault::AllNodesCrash);
+    world.start(A1);
+    world.wait(25_000)?;
+    world.start(A0);
+    world.wait_for_primary(A0)?;
+    world.wait_until(|world| world.has_one_stream(0))
+}
+
+/// A client deletes all keys. An operator stops the primary, cuts the `FLUSHALL` from its append-only file, and starts it after the
+/// failover. Its keys must last until an operator decides.
+fn file_is_repaired(world: &mut Simulation) -> Outcome {
+    world.wait(15_000)?;
+    let (keys, offset) = (world.core.fleet.keys(A0), world.core.fleet.position(A0).1);
+    world.core.fleet.flush(A0, world.core.now);
+    world.wait(500)?;
+    world.stop(A0);
+    world.core.fleet.repair_file(A0, offset);
+    world.wait_for_primary(A1)?;
+    world.start(A0);
+    world.wait(20_000)?;
+    if world.core.fleet.servers[A0].was_overwritten {
+        return Err(format!("the {keys} keys of the repaired file are gone"));
+    }
+    Ok(())
+}
+
 impl Simulation {
     fn wait_until(&mut self, holds: impl Fn(&Self) -> bool) -> Outcome {
         while !holds(self) {
@@ -268,6 +346,7 @@ impl Simulation {
 
     fn stop(&mut self, who: Index) {
         self.says(format!("{} crashes", self.name(who)));
+        self.core.note_service(who);
         self.core.fleet.stop(who, self.core.now);
     }
 

@@ -4,6 +4,7 @@ use cfgserver_model::{Address, NodeId};
 
 use super::{Fault, Mode};
 use crate::event::Event;
+use crate::fact::Fact;
 use crate::redis::{Files, Index};
 use crate::world::Simulation;
 
@@ -233,6 +234,7 @@ impl Simulation {
         self.says(format!("somebody makes {name} a primary by hand, and turns {old}: {whole}"));
         self.core.fleet.become_primary(who, now);
         self.core.fleet.servers[who].promoted_by_hand = true;
+        self.core.fact(Fact::ByHand { server: who });
         self.note_intrusion(who);
         let address = self.core.fleet.servers[who].address;
         if whole && self.core.fleet.servers[primary].alive() {

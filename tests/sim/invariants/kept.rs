@@ -1,4 +1,5 @@
 //! A primary that is back is replaced for its data only by an instance that has writes which it lacks, and that is not stale itself.
+//! Before Redis 7.0 a snapshot shows no position, so a replica that was connected to the end may always replace it.
 
 use cfgserver_model::FailoverKind;
 
@@ -59,7 +60,10 @@ impl Invariant for Kept {
         }
         scene.judges(self.name());
         let (kept, offered) = (fleet.key_counts(primary), fleet.key_counts(chosen));
-        if fleet.has_more_than(chosen, primary) == 0 && !Exemption::Race.applies(scene, is_deleted_unseen) {
+        let hides_position = !deposed.appends && !deposed.shows_origin();
+        let was_connected = server.was_in_sync && fleet.in_sync_at(chosen) + KNOWN_MS >= deposed.stopped_at;
+        let may_have_more = fleet.has_more_than(chosen, primary) > 0 || hides_position && was_connected;
+        if !may_have_more && !Exemption::Race.applies(scene, is_deleted_unseen) {
             return Err(format!(
                 "{} with {offered:?} replaces {} with {kept:?}, which has all its writes",
                 server.name, deposed.name

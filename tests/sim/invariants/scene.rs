@@ -10,7 +10,7 @@ use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
-use crate::redis::{Fleet, Server};
+use crate::redis::{Fleet, Index, Server};
 
 /// The world at one moment.
 pub(crate) trait Scene {
@@ -29,6 +29,14 @@ pub(crate) trait Scene {
     fn node(&self, id: NodeId) -> NodeScene;
     /// The replies of an instance that have reached a node.
     fn received(&self, node: NodeId, group: GroupId, address: Address) -> Received;
+    /// All replies of an instance to INFO that have reached a node, oldest first.
+    fn replies(&self, _server: Index) -> &[InfoReply] {
+        &[]
+    }
+    /// How long the leader needs to notice something and give an order, if nothing has hindered the nodes in the last `for_ms`.
+    fn reaction_ms(&self, _for_ms: u64) -> Option<u64> {
+        None
+    }
     /// What a node shows of an instance. Only for the rules whose subject is that: votes, and what `status` reports.
     fn sighting(&self, node: NodeId, group: GroupId, address: Address) -> Option<Sighting>;
     /// When a node last thought that an instance is down; `None` also where that is not recorded.
@@ -89,6 +97,15 @@ pub(crate) struct Received {
     pub(crate) info: Option<(u64, Arc<InstanceInfo>)>,
     /// The node is connected, and no PING is unanswered.
     pub(crate) is_answering: bool,
+}
+
+/// A reply to INFO that has reached a node.
+pub(crate) struct InfoReply {
+    pub(crate) at: u64,
+    pub(crate) node: NodeId,
+    /// The term in which the node led.
+    pub(crate) term: Option<Term>,
+    pub(crate) info: Arc<InstanceInfo>,
 }
 
 /// A node at one moment.

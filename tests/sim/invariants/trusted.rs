@@ -92,7 +92,7 @@ fn is_vouched_for(group: &Group, address: Address) -> bool {
     address == group.primary && group.primary_member().is_none_or(|member| member.run_id.is_none())
 }
 
-/// Another group may own the process: nothing of it is this group's to record.
+/// Another group may own the process: nothing of it is this group's to record. A held member is the group's own.
 fn quarantined<'a>(
     before: &State,
     after: &State,
@@ -104,7 +104,8 @@ fn quarantined<'a>(
     };
     let record = |member: &Member| Member { quarantine: None, ..member.clone() };
     learnt.try_for_each(|address| {
-        let Some(member) = after.members.get(address).filter(|member| member.quarantine.is_some()) else {
+        let Some(member) = after.members.get(address).filter(|member| member.quarantine.is_some() && !member.is_held())
+        else {
             return Ok(());
         };
         let known = before.members.get(address).cloned().unwrap_or_default();

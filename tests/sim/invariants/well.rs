@@ -2,7 +2,6 @@
 //! and all nodes agree. `chain` and `paused` check that clients know it and may write.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use cfgserver_model::{Address, AutoFailover, Group, GroupId, GroupMode, IdentityPolicy, Timestamp};
 use cfgserver_state::{Regions, State};
@@ -57,13 +56,15 @@ impl Invariant for Well {
                 return Err(format!("node {} is behind", node.id));
             }
         }
-        let is_managed = |group: &&Arc<Group>| {
-            group.config.mode != GroupMode::Observe && group.config.automatic != AutoFailover::Off
-        };
         // `whole` has the stricter rule for groups with `confirming-replicas`.
-        let mut groups = state.groups().filter(is_managed).filter(|group| !group.manages_minimum());
+        let mut groups = state.groups().filter(|group| is_managed(group) && !group.manages_minimum());
         groups.try_for_each(|group| self.group_is_well(scene, group).map_err(|why| format!("{}: {why}", group.name)))
     }
+}
+
+/// Whether operators leave a group to the nodes.
+pub(super) fn is_managed(group: &Group) -> bool {
+    group.config.mode != GroupMode::Observe && group.config.automatic != AutoFailover::Off
 }
 
 /// The longest that a group may be kept waiting by its own settings and by the brake on flapping. `wall` is the earliest clock of a node.

@@ -12,7 +12,7 @@ use super::Node;
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};
 use crate::fact::Fact;
-use crate::invariants::Received;
+use crate::invariants::{InfoReply, Received};
 use crate::redis::{Index, Owner};
 
 type Place = (GroupId, Address);
@@ -247,6 +247,11 @@ impl Node {
         let reply = match answer {
             ProbeAnswer::Info(info) => {
                 probe.received.info = Some((core.now, info.clone()));
+                if let Some((server, _)) = probe.connections[slot as usize].and_then(|known| known.end) {
+                    let term = Some(self.view.term).filter(|_| core.log.led && core.log.leader == Some(self.id));
+                    let reply = InfoReply { at: core.now, node: self.id, term, info: info.clone() };
+                    core.replies.entry(server).or_default().push(reply);
+                }
                 return self.probe_turn(core, (id, address), ProbeEvent::Informed(slot, info));
             }
             ProbeAnswer::Setting(request, reply) => {
@@ -347,7 +352,10 @@ impl Node {
     /// Returns whether the probes of the group go by something else now.
     fn probe_wants(&mut self, core: &mut Core, place: Place, action: ProbeAction) -> bool {
         match action {
-            ProbeAction::Publish(sighting, change) => {
+            ProbeAction::Publish(mut sighting, change) => {
+                // A real node learns this from its access check, which is not simulated.
+                let server = core.server_at(place.1).filter(|_| sighting.last_info.is_some());
+                sighting.delays_full_sync = server.is_some_and(|who| core.fleet.servers[who].delays_full_sync);
                 self.seen.0.entry(place.0).or_default().insert(place.1, sighting);
                 if change == SightingChange::Significant {
                     self.leader_dirty(core, place.0);

@@ -13,6 +13,7 @@ use super::{Fleet, Index, Replica};
 struct Shape {
     starts: u32,
     loading: bool,
+    saved_at: u64,
     failing_over: bool,
     follows: Option<cfgserver_model::Address>,
     link_up: bool,
@@ -58,6 +59,7 @@ impl Fleet {
         Shape {
             starts: server.starts,
             loading: server.loading(now),
+            saved_at: server.saved_at,
             failing_over: server.failing_over.is_some(),
             follows: server.follows,
             link_up: server.link_up(),

@@ -23,7 +23,7 @@ impl Fleet {
             u8::from(server.appends),
         );
         let (keys, changes) = self.keys_shown(who, now);
-        _ = write!(text, "rdb_changes_since_last_save:{changes}\r\n");
+        _ = write!(text, "rdb_changes_since_last_save:{changes}\r\nrdb_last_save_time:{}\r\n", server.saved_at / 1_000);
         if server.appends {
             _ = write!(text, "aof_base_size:{}\r\n", if server.found_file { 89 } else { 0 });
         }
@@ -58,14 +58,14 @@ impl Fleet {
         text
     }
 
-    /// The keys, and the number of changes since they were loaded.
+    /// The keys, and the number of changes since the last snapshot.
     pub(super) fn keys_shown(&self, who: Index, now: u64) -> (Keys, u64) {
         let server = &self.servers[who];
         let keys = match server.loading(now) {
             true => Keys::default(),
             false => self.key_counts(who),
         };
-        (keys, keys.count().abs_diff(server.loaded_keys).max(server.changes))
+        (keys, keys.count().abs_diff(server.saved_keys).max(server.changes))
     }
 
     /// For how many whole seconds a replica has received nothing; `None` without a link.

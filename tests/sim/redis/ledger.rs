@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::{Fork, LossCount};
 
-use super::{Fleet, Index, Keys, Replica};
+use super::{Acknowledged, Fleet, Index, Keys, Replica};
 
 /// A replication stream, and an offset in it.
 pub(crate) type Position = (u32, u64);
@@ -119,7 +119,13 @@ impl Fleet {
         }
     }
 
-    fn holds(&self, end: Position, write: Position) -> bool {
+    /// All acknowledged writes, oldest first.
+    pub(super) fn acknowledged(&self) -> impl Iterator<Item = Acknowledged> {
+        self.ledger.writes.iter().map(|(at, end)| Acknowledged { at: *at, end: *end })
+    }
+
+    /// Whether data that ends at `end` has a write.
+    pub(crate) fn holds(&self, end: Position, write: Position) -> bool {
         self.lineages.common(end, write) >= write.1
     }
 
@@ -130,13 +136,9 @@ impl Fleet {
 
     /// The writes that `holder` has, and none of `others`.
     fn writes_only_on(&self, holder: Index, others: impl Iterator<Item = Index>) -> Option<Span> {
-        let (own, others): (_, Vec<_>) = (self.position(holder), others.map(|who| self.position(who)).collect());
-        let is_only_here = |write| self.holds(own, write) && !others.iter().any(|end| self.holds(*end, write));
-        let writes = self.ledger.writes.iter().filter(|(_, write)| is_only_here(*write));
-        let mut times = writes.map(|(at, _)| *at);
-        let first = times.next()?;
-        let last = times.next_back().unwrap_or(first);
-        Some(Span { first, last })
+        let others: Vec<Position> = others.map(|who| self.position(who)).collect();
+        let writes = self.writes_only_in(self.position(holder), &others);
+        Some(Span { first: writes.first()?.at, last: writes.last()?.at })
     }
 
     /// The writes that `holder` has and `who` lacks.

@@ -30,9 +30,9 @@ impl Fleet {
         }
         server.running = false;
         server.rewrites = 0;
-        server.stopped_at = now;
+        (server.stopped_at, server.stopped_with) = (now, (server.lineage, server.offset));
         server.hung_until = 0;
-        server.replica = Replica::Down;
+        (server.replica, server.awaits_copy_from) = (Replica::Down, None);
         server.link_lost_at = server.link_lost_at.or(Some(now));
         server.generation += 1;
         server.paused_until = 0;
@@ -42,6 +42,12 @@ impl Fleet {
         if let Some(until) = self.servers[who].saved_until.take() {
             self.lose_writes_after(who, until);
         }
+    }
+
+    /// The process saves its data, and ends.
+    pub(crate) fn shut_down(&mut self, who: Index, now: u64) {
+        self.stop(who, now);
+        self.servers[who].saved_offset = self.servers[who].offset;
     }
 
     /// Takes the writes that were acknowledged after a moment out of a stopped instance's files.
@@ -59,7 +65,7 @@ impl Fleet {
 
     fn cut_files(&mut self, who: Index, saved: u64) {
         let server = &mut self.servers[who];
-        server.offset = saved.max(server.offset.min(2));
+        server.offset = saved.max(server.offset.min(server.saved_offset.max(2)));
         // A file from before a promotion has the id of that time.
         let streams = self.lineages.ancestry((server.lineage, server.offset + 1));
         let reaching = streams.take_while(|(_, offset)| *offset > server.offset).last();
@@ -75,6 +81,13 @@ impl Fleet {
         if server.saves && !server.appends && !server.running {
             self.cut_files(who, saved);
         }
+    }
+
+    /// An operator cuts the append-only file of a stopped instance at an offset.
+    pub(crate) fn repair_file(&mut self, who: Index, offset: u64) {
+        self.servers[who].saved_offset = 0;
+        self.cut_files(who, offset);
+        self.servers[who].is_repaired = true;
     }
 
     /// A stopped instance loses its disk.
@@ -107,7 +120,7 @@ impl Fleet {
         let server = &mut self.servers[who];
         (server.running, server.has_run, server.asks_since) = (true, true, None);
         (server.found_file, server.loaded_lineage) = (keeps_data, lineage);
-        (server.was_in_sync, server.changes) = (false, 0);
+        server.was_in_sync = false;
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;
@@ -143,7 +156,9 @@ impl Fleet {
         // A snapshot has the place in the stream, which a primary reads from Redis 7 on.
         server.has_backlog = server.follows.is_none() && server.second_lineage.is_some();
         let ready = server.loading_until;
-        self.servers[who].loaded_keys = self.keys(who);
+        let (end, keys) = (self.position(who), self.keys(who));
+        self.servers[who].loaded_keys = keys;
+        self.servers[who].note_snapshot(end, keys, now);
         self.plan(who, ready + 1);
     }
 

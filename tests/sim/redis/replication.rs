@@ -10,6 +10,8 @@ use super::{Fleet, Index, Keys, Overwritten, Replica};
 const RETRY_MS: u64 = 1_000;
 /// A replica that hears nothing for this long gives its link up.
 const REPL_TIMEOUT_MS: u64 = 10_000;
+/// The default of `repl-diskless-sync-delay`.
+const FULL_SYNC_DELAY_MS: u64 = 5_000;
 /// The size of a new key in the stream.
 const KEY_BYTES: u64 = 30;
 /// The shortest argument of `DEL` in the replication stream.
@@ -121,7 +123,7 @@ impl Fleet {
         // Redis before 7.0 forgets its place when a new copy begins, and keeps the old one until the new one is there.
         let forgets = matches!(server.replica, Replica::Transfer { .. }) && !server.version.starts_with('7');
         server.place_lost |= forgets;
-        server.replica = Replica::Down;
+        (server.replica, server.awaits_copy_from) = (Replica::Down, None);
         self.plan(who, now + retry_ms.max(1));
     }
 
@@ -131,7 +133,8 @@ impl Fleet {
             let copies = match self.servers[who].replica {
                 Replica::Up { from, .. } | Replica::Transfer { from } => from == of,
                 // The copy is there already; it is loaded, and then the link is found broken.
-                Replica::Loading { .. } | Replica::Down => false,
+                Replica::Loading { .. } => false,
+                Replica::Down => self.servers[who].awaits_copy_from == Some(of),
             };
             if copies {
                 self.lose_link(who, now, RETRY_MS / 2);
@@ -219,6 +222,7 @@ impl Fleet {
     }
 
     fn connect(&mut self, who: Index, from: Index, now: u64) {
+        let has_waited = self.servers[who].awaits_copy_from.take() == Some(from);
         if !self.serves(from, who, now) || self.copies_from(from, who) {
             return self.plan(who, now + RETRY_MS);
         }
@@ -226,6 +230,11 @@ impl Fleet {
             return self.stream(who, from);
         }
         self.begin_stream(from, now);
+        if self.servers[from].delays_full_sync && !has_waited {
+            self.servers[who].awaits_copy_from = Some(from);
+            self.marks.push("a full resync is delayed");
+            return self.plan(who, now + FULL_SYNC_DELAY_MS);
+        }
         let server = &mut self.servers[who];
         server.replica = Replica::Transfer { from };
         let sync_ms = server.sync_ms;
@@ -310,6 +319,7 @@ impl Fleet {
             had_keys: self.keys(who) > 0,
             source_has_keys: !self.has_nothing(self.origin(from)),
             last_copies: self.last_copies(who),
+            last_copies_on_disk: self.last_copies_on_disk(who),
             ordered: self.servers[who].ordered_to_follow_at.is_some(),
         };
         self.overwritten.push(overwritten);
@@ -341,7 +351,8 @@ impl Fleet {
         let keys = self.content_at((copy.lineage, copy.offset)).keys.count();
         let server = &mut self.servers[who];
         server.offset = copy.offset;
-        (server.loaded_keys, server.changes, server.found_file) = (keys, 0, true);
+        (server.loaded_keys, server.found_file, server.is_repaired) = (keys, true, false);
+        server.note_snapshot((copy.lineage, copy.offset), keys, now);
         server.last_full_sync = Some((copy.lineage, copy.offset));
         server.is_stranger &= copy.home == server.home && server.ordered_to_follow_at.is_none();
         server.lineage = copy.lineage;
@@ -372,7 +383,7 @@ impl Fleet {
         (server.follows, server.disconnected_at) = (None, None);
         server.was_overwritten = false;
         server.ordered_to_follow_at = None;
-        server.replica = Replica::Down;
+        (server.replica, server.awaits_copy_from) = (Replica::Down, None);
         server.link_lost_at = server.link_lost_at.or(Some(now));
         server.generation += 1;
         server.second_lineage = Some(lineage);

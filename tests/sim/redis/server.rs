@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, NodeId, RunId};
 
-use super::{Index, Keeping, Minimum};
+use super::{Index, Keeping, Minimum, Position};
 
 /// An instance.
 #[derive(Clone, Debug)]
@@ -32,6 +32,10 @@ pub(crate) struct Server {
     pub(crate) started_at: u64,
     /// When its last process ended.
     pub(crate) stopped_at: u64,
+    /// The end of the data that it had then.
+    pub(crate) stopped_with: Position,
+    /// An operator has cut the last writes from its append-only file, to get back the keys that they had deleted.
+    pub(crate) is_repaired: bool,
     pub(crate) hung_until: u64,
     pub(crate) loading_until: u64,
     pub(crate) paused_until: u64,
@@ -59,6 +63,18 @@ pub(crate) struct Server {
     pub(crate) appends: bool,
     /// It has save points. Without them and an append-only file, it persists nothing.
     pub(crate) saves: bool,
+    /// How long after a snapshot its save point is due, if that happens within a run.
+    pub(crate) save_every_ms: Option<u64>,
+    /// The snapshot that this process has last loaded or written: its end, its keys, and when.
+    pub(super) snapshot: Position,
+    pub(super) saved_keys: u64,
+    pub(super) saved_at: u64,
+    /// The offset of that snapshot, if a save point or a shutdown has written it. No crash leaves an older file.
+    pub(super) saved_offset: u64,
+    /// `repl-diskless-sync yes` with the default delay: a full resync begins some seconds after a replica has asked for it.
+    pub(crate) delays_full_sync: bool,
+    /// The source whose delay it waits for.
+    pub(super) awaits_copy_from: Option<Index>,
     /// The stream and the offset of the snapshot that its last full sync left on its disk.
     pub(crate) last_full_sync: Option<(u32, u64)>,
     /// This process has been a replica with a complete copy.
@@ -75,12 +91,12 @@ pub(crate) struct Server {
     pub(crate) lineage: u32,
     pub(crate) second_lineage: Option<u32>,
     /// The stream of the file that this process started with. The file stays as it is while it is being loaded.
-    pub(super) loaded_lineage: u32,
+    pub(crate) loaded_lineage: u32,
     /// It keeps a part of its stream for replicas. The first replica of a primary without one gets a new stream.
     pub(crate) has_backlog: bool,
     pub(crate) second_offset: u64,
     pub(crate) offset: u64,
-    /// How many keys it loaded last, and how many its clients have changed since.
+    /// How many keys it loaded last, and how many its clients have changed since its last snapshot.
     pub(crate) loaded_keys: u64,
     pub(crate) changes: u64,
     /// It does not know its place in the stream any more, only its data.
@@ -191,6 +207,8 @@ impl Server {
             starts: 1,
             started_at: 0,
             stopped_at: 0,
+            stopped_with: (lineage, 0),
+            is_repaired: false,
             found_file: true,
             hung_until: 0,
             loading_until: 0,
@@ -210,6 +228,13 @@ impl Server {
             load_ms: 20,
             appends: false,
             saves: true,
+            save_every_ms: None,
+            snapshot: (lineage, 0),
+            saved_keys: 0,
+            saved_at: 0,
+            saved_offset: 0,
+            delays_full_sync: false,
+            awaits_copy_from: None,
             last_full_sync: None,
             was_in_sync: true,
             was_overwritten: false,
@@ -296,6 +321,12 @@ impl Server {
             (self.saved_follows, self.saved_minimum) = (self.follows, self.minimum);
         }
         !self.no_config_file
+    }
+
+    /// It has loaded or written a snapshot, and counts changes from there.
+    pub(super) const fn note_snapshot(&mut self, end: Position, keys: u64, now: u64) {
+        (self.snapshot, self.saved_keys, self.saved_at) = (end, keys, now);
+        (self.saved_offset, self.changes) = (0, 0);
     }
 
     pub(crate) fn syncs_always(&self) -> bool {

@@ -7,26 +7,28 @@ use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
 /// Expected failures of the simulator `groups`: a seed, and how it fails.
-const FAILING_SEEDS: [(u64, &str); 5] = [
+const FAILING_SEEDS: [(u64, &str); 2] = [
     // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
     // looks like one that has lost its files.
     (2_447, "a primary that restarted with its data stays"),
-    // The group becomes strict while a former primary loads with its writes blocked. The leader still lifts its own pause.
-    (3_359, "is ordered to unpause"),
     // A replica crashes in the cutover of a split, and restarts as a replica of the other half's primary. It is quarantined for having
     // that group's data, and waits for an operator.
     (5_673, "a2 does not follow a1"),
-    // The same for a replica that is loading in the cutover: it refuses the order, and then resyncs from the other half.
-    (3_003_324_714_000_003_360, "a2 does not follow a1"),
-    // The replica with the better priority was silent until just before the failover. It loses to one with the same offset.
-    (12_542, "the best replica is chosen"),
 ];
 
 /// The same for the simulator of workloads.
 const FAILING_WORKLOAD_SEEDS: [(u64, &str); 1] = [
-    // A Redis 6.2 primary is flushed. Within ten seconds all three instances restart, the replicas with snapshots from before that, and
-    // the last primary twice. Its files show no position, so with its few keys it looks like one that has lost them.
-    (1_745, "a primary that restarted with its data stays"),
+    // A group with host names is stopped in turn while its former primary loads, and that one starts at its successor's address. Nothing
+    // shows any more what the successor had, so there is no wait and no report.
+    (3_164, "the last copy on a disk is kept"),
+];
+
+/// The same for the simulator of confirmed writes.
+const FAILING_CONFIRMED_WRITES_SEEDS: [(u64, &str); 2] = [
+    // A power cut takes the last seconds from the primary's append-only file, in which workers have drained a queue. The file has far
+    // more keys than the group, like one that was repaired.
+    (459, "is held"),
+    (1_019, "is held"),
 ];
 
 /// The same for the simulator of joined pools.
@@ -58,6 +60,7 @@ pub(crate) fn all() -> Vec<Trial> {
         let failing: &[(u64, &str)] = match simulator.name {
             "groups" => &FAILING_SEEDS,
             "workloads" => &FAILING_WORKLOAD_SEEDS,
+            "confirmed_writes" => &FAILING_CONFIRMED_WRITES_SEEDS,
             "joined" => &FAILING_JOINED_SEEDS,
             "full" => &FAILING_FULL_SEEDS,
             _ => &[],

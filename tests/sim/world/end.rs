@@ -18,6 +18,10 @@ const CRASH_MS: u64 = 3_000;
 const FOR_GOOD_MS: u64 = 10_000;
 /// How often an operator reads `status`, beyond the fault model.
 const OPERATOR_MS: u64 = 20_000;
+/// For how long a wait for a disk or a held member lasts before the operator on call acts, in any mode.
+const ON_CALL_MS: u64 = 20_000;
+/// The calls that the operator answers: one for each member of the largest group, and one for the wait.
+const CALLS_MAX: u32 = 6;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
 
@@ -27,6 +31,11 @@ pub(super) struct Quiet {
     pub(super) since: u64,
     /// The longest wait that the settings of a group have allowed since then.
     lawful_ms: u64,
+    /// Since when something has needed the operator on call.
+    called_at: Option<u64>,
+    /// How often the operator has acted, and how long after the faults that was last.
+    calls: u32,
+    answered_ms: u64,
 }
 
 impl Simulation {
@@ -41,13 +50,15 @@ impl Simulation {
         let loaded_at = self.core.fleet.servers.iter().map(|server| server.loading_until).max();
         let started_at = started_at.max(loaded_at.filter(|_| self.core.settings.has_large_data()));
         let started_ms = started_at.unwrap_or_default().saturating_sub(self.quiet.since);
+        let call = self.call_for_operator();
+        self.wait_for_operator(call.as_deref());
         let stage = Stage { core: &self.core, nodes: &self.nodes, clients: &self.clients };
         let wall = self.nodes.iter().map(|node| node.wall(&self.core)).min();
         self.quiet.lawful_ms = self.quiet.lawful_ms.max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
-        let limit = QUIET_MS + started_ms + self.quiet.lawful_ms;
+        let limit = QUIET_MS + started_ms.max(self.quiet.answered_ms) + self.quiet.lawful_ms;
         let operator_ms = self.operator_arrives_ms(limit);
         let judged = self.core.judged.borrow().clone();
-        let well = self.invariants.all_is_well(&stage);
+        let well = call.map_or_else(|| self.invariants.all_is_well(&stage), Err);
         let is_excused = *self.core.judged.borrow() != judged;
         if is_excused && (waited < EXCUSED_MS || well.is_err()) {
             self.core.judged.replace(judged);
@@ -70,6 +81,22 @@ impl Simulation {
                 Ok(())
             }
             Err(why) => Err(format!("{} s after the last fault: {why}", waited / 1_000)),
+        }
+    }
+
+    /// Lets the operator on call act once a call has lasted long enough. The invariant `needed` judges whether it was justified.
+    fn wait_for_operator(&mut self, call: Option<&str>) {
+        let now = self.core.now;
+        if call.is_none() {
+            self.quiet.called_at = None;
+            return;
+        }
+        let called_at = *self.quiet.called_at.get_or_insert(now);
+        if now - called_at >= ON_CALL_MS && self.quiet.calls < CALLS_MAX {
+            self.quiet.called_at = None;
+            self.quiet.calls += 1;
+            self.quiet.answered_ms = now - self.quiet.since;
+            self.answer_call();
         }
     }
 

@@ -11,9 +11,14 @@ use super::{Simulation, group_name};
 use crate::clients::Clients;
 use crate::core::Core;
 use crate::faults::Mode;
-use crate::invariants::{Listener, NodeScene, ProxyScene, Received, Scene};
+use crate::invariants::{InfoReply, Listener, NodeScene, ProxyScene, Received, Scene};
 use crate::node::Node;
-use crate::redis::Fleet;
+use crate::redis::{Fleet, Index};
+
+/// The messages between the end of a process and an order to its replica, with new connections to both.
+const REACTION_MESSAGES: u64 = 30;
+/// The timers on that way.
+const REACTION_MS: u64 = 300;
 
 /// The parts of the world that a rule looks at.
 pub(crate) struct Stage<'a> {
@@ -97,6 +102,21 @@ impl Scene for Stage<'_> {
 
     fn received(&self, node: NodeId, group: GroupId, address: Address) -> Received {
         self.at(node).received(group, address).unwrap_or_default()
+    }
+
+    fn replies(&self, server: Index) -> &[InfoReply] {
+        self.core.replies.get(&server).map_or(&[], Vec::as_slice)
+    }
+
+    fn reaction_ms(&self, for_ms: u64) -> Option<u64> {
+        let (core, net) = (self.core, &self.core.net);
+        let has_no_cut = net.cut.is_empty() && net.cut_to.is_empty() && net.cut_from.is_empty();
+        let leader = self.at(core.log.leader.filter(|_| core.log.led)?);
+        let mut replies = core.replies.values().flatten();
+        let has_led = replies.any(|reply| reply.term == Some(core.log.term) && reply.at + for_ms < core.now);
+        let was_awake = leader.running && leader.paused_ms(core.now) == 0;
+        let is_unhindered = core.settings.is_calm() && has_no_cut && core.settled_ms() > for_ms && has_led && was_awake;
+        is_unhindered.then_some(REACTION_MS + REACTION_MESSAGES * core.settings.delay_ms.1)
     }
 
     fn judged_down_at(&self, node: NodeId, group: GroupId, address: Address) -> Option<u64> {

@@ -16,7 +16,7 @@ use crate::core::{Core, START};
 use crate::log::Members;
 use crate::node::{WALL, peer};
 use crate::redis::{Replica, Server};
-use crate::settings::Work;
+use crate::settings::{AcceptLoss, Work};
 use crate::{keepers, pool};
 
 /// Instances without a group, for each group; and the last part of the first one's address.
@@ -41,6 +41,8 @@ pub(crate) fn make_instances(core: &mut Core) {
             if let Some(workloads) = core.settings.workloads {
                 core.fleet.workload = workloads.workload;
                 server.saves = workloads.saves;
+                server.save_every_ms = workloads.save_every_ms;
+                server.delays_full_sync = workloads.delays_full_sync;
                 server.host = workloads.has_names.then(|| format!("{}.test", server.name.to_lowercase()));
             }
             server.started_at = START - 1_000_000;
@@ -203,8 +205,14 @@ fn found_groups(core: &mut Core) {
         if group.busy_down_after_ms > 0 {
             settings.push(Setting::BusyDownAfterMs(group.busy_down_after_ms));
         }
-        let wait_ms = core.settings.workloads.map(|workloads| workloads.accept_loss_after_ms);
-        settings.extend(wait_ms.map(Setting::AcceptLossAfterMs));
+        if let Some(workloads) = core.settings.workloads {
+            match workloads.accept_loss {
+                AcceptLoss::Unset => {}
+                AcceptLoss::AfterMs(ms) => settings.push(Setting::AcceptLossAfterMs(Some(ms))),
+                AcceptLoss::Never => settings.push(Setting::AcceptLossAfterMs(None)),
+            }
+            settings.push(Setting::ConfigRewrite(workloads.rewrites_config));
+        }
         settings
             .extend((core.settings.confirming > 0).then_some(Setting::ConfirmingReplicas(core.settings.confirming)));
         core.found(Command::Set { name: name.clone(), settings }, wall);
@@ -265,6 +273,8 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
                 old: None,
                 promoted: false,
                 ephemeral: false,
+                missed: None,
+                cutoff: None,
                 files: (!server.no_config_command).then(|| {
                     Arc::new(InstanceFiles {
                         config_file: (!server.no_config_file).then(|| server.config_file().into()),

@@ -34,6 +34,12 @@ impl Node {
                 check(&scene, planned, core.settings.check_plans);
                 if planned.planner_state.is_new_decision(planned.plan) {
                     core.tell_node(node, || format!("decides on {}: {}", group.name, Case::join(&planned.plan.cases)));
+                    if planned.plan.cases.contains(&Case::WritesOnDisk) {
+                        core.waiting_for_disks.insert(id);
+                        core.fact(Fact::WaitsForDisk { group: id, applied: state.clone() });
+                    } else {
+                        core.waiting_for_disks.remove(&id);
+                    }
                 }
             };
             leader.engine.plan(&group, &scene, now, note);
