@@ -26,6 +26,7 @@ mod lost_writes;
 mod maintenance;
 mod node_dials;
 mod one_down;
+mod only_copy;
 mod open_files;
 mod operations;
 mod outside;

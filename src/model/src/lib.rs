@@ -85,7 +85,7 @@ pub use history::switch::Switch;
 pub use history::timeline::{Relation, ReplicationPosition, Timelines, has_writes_between};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};
-pub use instance::continuity::{AofSample, Continuity};
+pub use instance::continuity::{AofSample, AofSize, Continuity};
 pub use instance::dispute::{Dispute, Disputes, InstanceKey};
 pub use instance::key_counts::{KeyCount, KeyCounts};
 pub use instance::login::InstanceConnectInfo;

@@ -147,13 +147,14 @@ fn reboot_in_order(options: &[&str], last_command: &[&str]) {
 }
 
 #[test]
-fn an_emptied_redis_6_whose_keys_had_ttls_is_reported() {
+fn an_emptied_redis_6_whose_keys_had_ttls_is_reported_if_no_replica_can_take_over() {
     let Some((lab, program)) = Lab::open().zip(release("6.2")) else {
         return;
     };
     let node = Node::alone(&lab);
     let mut primary = Redis::start_program(&lab, &program, &["save 3600 1", "appendonly no"]);
-    let _replica = replica_of(&lab, &primary, "");
+    let replica = replica_of(&lab, &primary, "");
+    assert!(replica.call(&["CONFIG", "SET", "replica-priority", "0"]).is_ok());
     assert!(primary.call(&["SET", "cart", "1", "EX", "86400"]).is_ok());
     wait_until("Redis has estimated the TTL", SOON, || {
         !primary.call(&["INFO", "keyspace"]).text().contains("avg_ttl=0")

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::AofSize;
+
 /// What the group kept when it went on without a member. A member that restarts with more is held instead of resynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -23,6 +25,10 @@ pub enum Cutoff {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,
     },
+    /// The same, with so many keys and no offset, but the group is known to lack writes of the member.
+    Lacking { keys: u64 },
+    /// The same, with so many keys, and the group lacks whatever the member has appended to files of this size.
+    Appended { keys: u64, after: AofSize },
 }
 
 impl Cutoff {
@@ -30,7 +36,7 @@ impl Cutoff {
     #[must_use]
     pub fn after(self, earlier: Option<Self>) -> Self {
         match earlier {
-            Some(first @ Self::GivenUp { .. }) => first,
+            Some(first @ (Self::GivenUp { .. } | Self::Lacking { .. } | Self::Appended { .. })) => first,
             Some(Self::Left { .. }) | None => self,
         }
     }

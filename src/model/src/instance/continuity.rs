@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{DurationMs, InstanceInfo, Instant, ReplicationPosition, Role, WriteTrail};
 
 /// Until when an instance had the latest writes, and since when it is available.
@@ -31,20 +33,37 @@ pub struct Continuity {
     pub had_stream_reader: bool,
 }
 
+/// The size of an instance's append-only files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AofSize {
+    pub bytes: u64,
+    /// Whether the size omits the base file, as it does in the process that has created the files.
+    pub omits_base: bool,
+}
+
+impl AofSize {
+    pub fn of(info: &InstanceInfo) -> Option<Self> {
+        let omits_base = info.aof_base_bytes == 0 && info.release.has_aof_base_file();
+        (info.aof_bytes > 0).then_some(Self { bytes: info.aof_bytes, omits_base })
+    }
+
+    /// Returns by how many bytes the files that a later process has loaded are larger; `None` if they are smaller.
+    pub fn growth(self, later: &InstanceInfo) -> Option<u64> {
+        let uncounted = if self.omits_base { later.aof_base_bytes } else { 0 };
+        later.aof_bytes.checked_sub(self.bytes.saturating_add(uncounted))
+    }
+}
+
 /// The size of an append-only file at one position of the replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AofSample {
     position: ReplicationPosition,
-    bytes: u64,
-    /// Whether the size omits the base file, as it does in the process that has created the files.
-    omits_base: bool,
+    size: AofSize,
 }
 
 impl AofSample {
     fn of(info: &InstanceInfo) -> Option<Self> {
-        let position = info.position().filter(|_| info.aof_bytes > 0)?;
-        let omits_base = info.aof_base_bytes == 0 && info.release.has_aof_base_file();
-        Some(Self { position, bytes: info.aof_bytes, omits_base })
+        Some(Self { position: info.position()?, size: AofSize::of(info)? })
     }
 }
 
@@ -73,8 +92,7 @@ impl Continuity {
     /// A write adds the same bytes to both. What else the stream has had since the last INFO, such as a PING, is left out.
     pub fn aof_position(&self, info: &InstanceInfo) -> Option<ReplicationPosition> {
         let last = self.former_aof.as_ref()?;
-        let uncounted = if last.omits_base { info.aof_base_bytes } else { 0 };
-        let growth = info.aof_bytes.checked_sub(last.bytes.saturating_add(uncounted))?;
+        let growth = last.size.growth(info)?;
         Some(ReplicationPosition { offset: last.position.offset.saturating_add(growth), ..last.position.clone() })
     }
 

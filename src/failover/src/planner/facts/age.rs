@@ -9,10 +9,9 @@
 //! ```
 
 use cfgserver_model::{
-    Address, AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
+    AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
     has_writes_between,
 };
-use cfgserver_state::FILES_LEVEL;
 
 use crate::planner::durations::{ROUNDING_MS, SHORT_GAP_MS};
 use crate::planner::facts::group::Facts;
@@ -68,15 +67,6 @@ pub(crate) fn known_gap_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Opti
         Gap::Known(ms) => Some(ms),
         Gap::None | Gap::Idle | Gap::Unknown => None,
     }
-}
-
-/// Returns the known gap that the promotion of a member gives up. A primary that answers is asked what was lost instead.
-pub(crate) fn accepted_gap_ms(facts: &Facts<'_>, address: Address) -> Option<DurationMs> {
-    let group = facts.group;
-    if !facts.input.fleet.has_level(FILES_LEVEL) || facts.accepts_commands(group.primary) {
-        return None;
-    }
-    known_gap_ms(facts, facts.member(address)?)
 }
 
 /// Returns for how long the primary served after the member had left.

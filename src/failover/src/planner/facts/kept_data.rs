@@ -1,11 +1,13 @@
 //! Determines the [`Cutoff`] of a member: what the group has kept of its data. Every number of keys is an upper bound, so that no ordinary
 //! restart shows a [surplus](super::surplus).
 
-use cfgserver_model::{Cutoff, Group, InstanceInfo, KeyCount};
+use cfgserver_model::{AofSize, Cutoff, Group, InstanceInfo, KeyCount};
 
+use crate::planner::facts::age;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::data_position;
 use crate::planner::facts::member::{MemberFacts, Process};
+use crate::planner::facts::missed_writes::missed_ms;
 
 /// Minimum number of replication stream bytes that delete one key, unless they flush a database: `$1 k` in a `DEL`.
 const DELETED_KEY_BYTES: u64 = 7;
@@ -53,6 +55,20 @@ fn keys_before(info: &InstanceInfo, earlier: &KeyCount) -> u64 {
 pub(crate) fn given_up_for(group: &Group, successor: &MemberFacts<'_>) -> Cutoff {
     let shown = data_position(group, &successor.info);
     Cutoff::GivenUp { keys: Some(successor.info.keys), offset: shown.map(|at| at.offset) }
+}
+
+/// Returns the cutoff of a primary whose successor may lack its writes. The last ones before an orderly stop are in no sample.
+pub(crate) fn of_given_up_primary(facts: &Facts<'_>, successor: &MemberFacts<'_>) -> Cutoff {
+    let keys = successor.info.keys;
+    let left_at = age::current_until(facts, successor);
+    let is_read_since = |primary: &&MemberFacts<'_>| primary.process == Process::Recorded && left_at.is_some_and(|at| at <= primary.read_at);
+    if let Some(after) = facts.primary().filter(is_read_since).and_then(|primary| AofSize::of(&primary.info)) {
+        return Cutoff::Appended { keys, after };
+    }
+    match given_up_for(facts.group, successor) {
+        Cutoff::GivenUp { offset: None, .. } if missed_ms(facts, successor).is_some() => Cutoff::Lacking { keys },
+        cutoff => cutoff,
+    }
 }
 
 /// Returns where the snapshot of a successor ends, if it has nothing else and shows that.

@@ -53,23 +53,29 @@ pub fn is_proven_lossless(
     let HistoryEvent::Switched(record) = &record.what else {
         return false;
     };
+    let end = fork.position();
+    let last = former.offset_history.key_counts(&end.replid).last();
+    // Before Redis 7.0 a snapshot shows no position, but it shows whether it has the keys of the last sample.
+    let is_unchanged = restarted.zip(last).is_some_and(|(info, last)| {
+        info.loaded == LoadedKeys::AtLeast(last.keys) && info.unsaved_changes == 0 && info.keys == last.keys
+    });
     // A failover comes before down-after only if a replica was connected to the end.
     let was_early = match record.outage_ms {
         Some(ms) => ms < group.config.effective_down_after_ms(),
-        // The primary was never silent for that long: its `redis.conf` has restarted it as a replica.
-        None => restarted.is_some_and(|info| info.role == Role::Replica),
+        // The primary was never silent for that long: it was back at once, or its `redis.conf` has restarted it as a replica.
+        None => is_unchanged || restarted.is_some_and(|info| info.role == Role::Replica),
     };
     if !switch.automatic || !was_early || record.lost.is_some() {
         return false;
     }
-    let end = fork.position();
-    let sampled = former.offset_history.key_counts(&end.replid).last().map(|sample| sample.offset);
+    let sampled = last.map(|sample| sample.offset);
     let in_stream = |at: Option<ReplicationPosition>| at.filter(|at| at.replid == end.replid).map(|at| at.offset);
     let (saved, idle_bytes) = match restarted {
         None => (None, PING_BYTES),
         Some(info) => match (in_stream(info.fork_position()), in_stream(former.continuity.aof_position(info))) {
             (Some(snapshot), _) => (Some(snapshot), PING_BYTES),
             (None, Some(appended)) => (Some(appended), UNAPPENDED_BYTES_MAX),
+            (None, None) if is_unchanged => (None, PING_BYTES),
             // A primary that looked idle may have dropped its replica and taken a write since.
             (None, None) => return false,
         },

@@ -4,7 +4,8 @@
 //! Each node knows that from its own samples of the primary. The leader also records it as [`Member::missed`](cfgserver_model::Member::missed),
 //! because the nodes may be restarted along with the group.
 
-use cfgserver_model::{Address, AofState, Instant, ReplicationPosition, SeenWrite, has_writes_between};
+use cfgserver_model::{Address, AofState, DurationMs, Instant, ReplicationPosition, SeenWrite, has_writes_between};
+use cfgserver_state::FILES_LEVEL;
 
 use crate::planner::facts::age;
 use crate::planner::facts::age::{Gap, TOGETHER_MS};
@@ -16,16 +17,16 @@ use crate::planner::facts::missing_keys::is_only_pings;
 
 /// Whether a replica lacks a write that `holder` has on its disk.
 pub(crate) fn lacks_write_of(facts: &Facts<'_>, replica: &MemberFacts<'_>, holder: Address) -> bool {
-    let shown = data_position(facts.group, &replica.info);
-    let lacks = |write: &ReplicationPosition| match &shown {
-        Some(own) => is_before(facts, own, write),
-        None => !has_appended(facts, replica, write),
-    };
-    let is_seen = write_on_disk(facts, holder)
-        .is_some_and(|write| lacks(&write.position) && (shown.is_some() || is_after_absence(facts, replica, write)));
+    let is_seen = write_on_disk(facts, holder).is_some_and(|write| lacks_seen(facts, replica, write));
     let may_have_recorded = !facts.is_ephemeral(holder) && (holder == facts.group.primary || may_append(facts, holder));
     let recorded = replica.record.missed.as_deref().filter(|_| may_have_recorded);
-    is_seen || recorded.is_some_and(lacks)
+    is_seen || recorded.is_some_and(|missed| may_lack(facts, replica, missed))
+}
+
+/// Whether a member is on record as having missed a write that is earlier than any which `other` has missed.
+pub(crate) fn has_missed_more(member: &MemberFacts<'_>, other: &MemberFacts<'_>) -> bool {
+    let missed_from = |member: &MemberFacts<'_>| member.record.missed.as_ref().map_or(u64::MAX, |write| write.offset);
+    missed_from(member) < missed_from(other)
 }
 
 /// Whether data that ends at `own` lacks a write that ends at `write`. No other stream of the group has the writes of the present one.
@@ -35,6 +36,38 @@ fn is_before(facts: &Facts<'_>, own: &ReplicationPosition, write: &ReplicationPo
         return !is_only_pings(write.offset.saturating_sub(own.offset), 0);
     }
     facts.group.primary_lineage().is_some_and(|present| present.replid == write.replid)
+}
+
+fn lacks_seen(facts: &Facts<'_>, replica: &MemberFacts<'_>, write: &SeenWrite) -> bool {
+    let shows_position = data_position(facts.group, &replica.info).is_some();
+    may_lack(facts, replica, &write.position) && (shows_position || is_after_absence(facts, replica, write))
+}
+
+/// Whether nothing shows that a replica has a write.
+fn may_lack(facts: &Facts<'_>, replica: &MemberFacts<'_>, write: &ReplicationPosition) -> bool {
+    match data_position(facts.group, &replica.info) {
+        Some(own) => is_before(facts, &own, write),
+        None => !has_appended(facts, replica, write),
+    }
+}
+
+/// Returns for how long the primary was seen to take writes that a replica lacks, whether or not they are on a disk.
+pub(crate) fn missed_ms(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Option<DurationMs> {
+    let stream = &facts.group.primary_lineage()?.replid;
+    let latest = facts.sighting(facts.group.primary)?.continuity.writes.latest.as_ref();
+    let latest = latest.filter(|write| write.position.replid == *stream && lacks_seen(facts, replica, write));
+    let seen_ms = latest.zip(age::current_until(facts, replica)).map(|(write, until)| write.seen_at.since(until));
+    let is_recorded = replica.record.missed.as_deref().is_some_and(|missed| may_lack(facts, replica, missed));
+    seen_ms.filter(|ms| *ms > TOGETHER_MS).or(is_recorded.then_some(TOGETHER_MS))
+}
+
+/// Returns the known gap that the promotion of a member gives up. A primary that has kept running is asked what was lost instead.
+pub(crate) fn accepted_gap_ms(facts: &Facts<'_>, address: Address) -> Option<DurationMs> {
+    let member = facts.member(address).filter(|_| facts.input.fleet.has_level(FILES_LEVEL))?;
+    if !facts.accepts_commands(facts.group.primary) {
+        return age::known_gap_ms(facts, member).or_else(|| missed_ms(facts, member));
+    }
+    missed_ms(facts, member).filter(|_| facts.primary().is_some_and(MemberFacts::has_restarted))
 }
 
 /// Whether the size of a replica's append-only file shows that it ends with this write.

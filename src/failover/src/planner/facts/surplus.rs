@@ -37,10 +37,16 @@ pub(crate) fn surplus(group: &Group, record: &Member, info: &InstanceInfo) -> Op
         // An append-only file has no replication id, so this data is from the primary.
         _ if has_aof && History::of(group, record, info).is_of_a_primary() => None,
         Cutoff::Left { keys, .. } if has_aof => more_keys(info.keys, keys),
-        Cutoff::GivenUp { .. } if info.is_cache() => None,
+        _ if info.is_cache() => None,
+        Cutoff::Lacking { keys } => (from_snapshot > keys).then(|| describe_keys(from_snapshot, keys)),
+        // Expiries are appended too.
+        Cutoff::Appended { keys, after } => match after.growth(info).filter(|_| info.keys >= keys) {
+            Some(bytes @ 1..) => Some(describe_writes("append-only file", bytes)),
+            Some(0) | None => given_up_keys(info.keys, keys),
+        },
         Cutoff::GivenUp { keys, .. } if has_aof => given_up_keys(info.keys, keys?),
         // A replica also loads the keys of its snapshot that have expired since.
-        Cutoff::Left { snapshot_keys, .. } => more_keys(from_snapshot, snapshot_keys.filter(|_| !info.is_cache())?),
+        Cutoff::Left { snapshot_keys, .. } => more_keys(from_snapshot, snapshot_keys?),
         Cutoff::GivenUp { keys, offset } => {
             let own = data_position(group, info).filter(|_| Kinship::to_record(info, record).is_related());
             match own.zip(offset) {
@@ -71,5 +77,9 @@ fn describe_keys(has: u64, kept: u64) -> String {
 fn more_writes(bytes: u64, has_more_keys: bool) -> Option<String> {
     // No timer promotes a snapshot that is further behind, which limits the number of PINGs.
     let has_writes = !is_only_pings(bytes, LONG_AGO_MS) || bytes > 0 && has_more_keys;
-    has_writes.then(|| format!("its snapshot has {} of writes that were given up", data_size(bytes)))
+    has_writes.then(|| describe_writes("snapshot", bytes))
+}
+
+fn describe_writes(file: &str, bytes: u64) -> String {
+    format!("its {file} has {} of writes that were given up", data_size(bytes))
 }

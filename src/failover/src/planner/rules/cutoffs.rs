@@ -18,7 +18,7 @@ use crate::planner::facts::age::Gap;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::kept_data;
 use crate::planner::facts::member::MemberFacts;
-use crate::planner::facts::missed_writes::{lacks_write_of, left_at};
+use crate::planner::facts::missed_writes::{has_missed_more, lacks_write_of, left_at};
 use crate::planner::rules::restarted_primary;
 use crate::planner::rules::waiting::keeps_writes_on_disks;
 use crate::planner::state::watches::{InitialData, SuspectPrimary};
@@ -44,7 +44,8 @@ pub(crate) fn of_failover(facts: &Facts<'_>, kind: FailoverKind, candidate: Addr
                 is_rival || is_awaited(facts, *other, lost_at)
             };
             let mut cutoffs = of_earlier_absences(facts, successor);
-            cutoffs.extend(others.filter(may_have_more).chain(former).map(|holder| (holder, cutoff)));
+            cutoffs.extend(others.filter(may_have_more).map(|holder| (holder, cutoff)));
+            cutoffs.extend(former.map(|former| (former, kept_data::of_given_up_primary(facts, successor))));
             cutoffs
         }
         FailoverKind::Automatic | FailoverKind::Operator | FailoverKind::Exited if gap <= Gap::Idle => {
@@ -75,9 +76,8 @@ fn is_older(facts: &Facts<'_>, address: Address, successor: &MemberFacts<'_>) ->
     let Some(member) = facts.member(address) else {
         return false;
     };
-    let missed_from = |member: &MemberFacts<'_>| member.record.missed.as_ref().map_or(u64::MAX, |write| write.offset);
     let gap = age::gap(facts, member);
-    missed_from(member) < missed_from(successor) || matches!(gap, Gap::Known(_)) && gap > age::gap(facts, successor)
+    has_missed_more(member, successor) || matches!(gap, Gap::Known(_)) && gap > age::gap(facts, successor)
 }
 
 /// Returns the cutoffs of the members that had left before the primary was lost, if its successor has only its files.

@@ -5,7 +5,7 @@ use cfgserver_state::Command;
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::durations::DEMOTED_MS;
-use crate::planner::facts::age;
+use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::facts::member::Link;
 use crate::planner::order::Action;
 use crate::planner::rules::outage::Remedy;
@@ -141,7 +141,7 @@ pub(crate) fn open_with_check(
     let (group, on) = builder.target();
     builder.propose(Command::OpenFailover {
         check,
-        gap_ms: age::accepted_gap_ms(builder, candidate),
+        gap_ms: accepted_gap_ms(builder, candidate),
         cutoffs: cutoffs::of_failover(builder, kind, candidate),
         group,
         on,

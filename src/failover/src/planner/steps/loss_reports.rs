@@ -27,7 +27,9 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             .filter(|(primary, _)| primary.role == Role::Primary && builder.state.suspect_primary.is_none())?;
         let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
         let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
-        report(builder, lost).filter(|_| is_proven && info.primary.is_none_or(|source| source == group.primary))
+        // During a pause, an operator may have restored a backup on purpose.
+        let is_intended = lost.switch.is_none() && builder.input.is_failover_off();
+        report(builder, lost).filter(|_| is_proven && !is_intended && info.primary.is_none_or(|source| source == group.primary))
     });
     if let Some(command) =
         report.or_else(|| members().find_map(|(address, _)| former_primary(builder, builder.member(*address)?)))

@@ -8,7 +8,7 @@ use cfgserver_model::{Address, FailoverKind, GroupMode, Instant, Role, RunId, Sp
 use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
-use crate::planner::facts::age;
+use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::Extent;
 use crate::planner::facts::restart::needs_recovery;
@@ -113,7 +113,7 @@ pub fn plan_manual_failover(
         candidate,
         run_id,
         check: options.after_exit.unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
-        gap_ms: age::accepted_gap_ms(&facts, candidate),
+        gap_ms: accepted_gap_ms(&facts, candidate),
         cutoffs: cutoffs::of_failover(&facts, kind, candidate),
     }));
     Ok(actions)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{
+use cfgserver_model::{AofSize, 
     Address, AutoFailover, ClusterId, Cutoff, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName,
     HostName, IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, Quarantine,
     ReconfStep, ReplicationPosition, RunId, Setting, Timestamp,
@@ -265,7 +265,8 @@ pub(super) fn commands() -> Vec<Command> {
             run_id: run_id('b'),
             check: Default::default(),
             gap_ms: None,
-            cutoffs: BTreeMap::from([(v4(1), Cutoff::Left { keys: 10, snapshot_keys: Some(12) })]),
+            cutoffs: BTreeMap::from([(v4(1), Cutoff::Left { keys: 10, snapshot_keys: Some(12) }), (v4(3), Cutoff::Lacking { keys: 10 }),
+(v4(4), Cutoff::Appended { keys: 10, after: AofSize { bytes: 500, omits_base: true } })]),
         },
     ]);
     commands
