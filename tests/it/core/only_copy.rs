@@ -97,7 +97,8 @@ fn a_primary_with_a_repaired_file_is_held_until_it_is_promoted() {
     wait_until("the replica is flushed", SOON, || has(&group.members[1], "later"));
     group.members[0].kill();
     cluster.wait_primary("orders", group.members[1].port);
-    let files = fs::read_dir(group.members[0].folder().join("appendonlydir")).unwrap().map(|entry| entry.unwrap().path());
+    let files =
+        fs::read_dir(group.members[0].folder().join("appendonlydir")).unwrap().map(|entry| entry.unwrap().path());
     for file in files.filter(|file| file.to_string_lossy().ends_with(".incr.aof")) {
         fs::write(&file, fs::read_to_string(&file).unwrap().replace("*1\r\n$8\r\nFLUSHALL\r\n", "")).unwrap();
     }

@@ -9,8 +9,7 @@
 //! ```
 
 use cfgserver_model::{
-    AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch,
-    has_writes_between,
+    AofState, DurationMs, InstanceInfo, Instant, ReplicationPosition, Sighting, StaleReason, Switch, has_writes_between,
 };
 
 use crate::planner::durations::{ROUNDING_MS, SHORT_GAP_MS};

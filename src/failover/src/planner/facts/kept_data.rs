@@ -61,7 +61,9 @@ pub(crate) fn given_up_for(group: &Group, successor: &MemberFacts<'_>) -> Cutoff
 pub(crate) fn of_given_up_primary(facts: &Facts<'_>, successor: &MemberFacts<'_>) -> Cutoff {
     let keys = successor.info.keys;
     let left_at = age::current_until(facts, successor);
-    let is_read_since = |primary: &&MemberFacts<'_>| primary.process == Process::Recorded && left_at.is_some_and(|at| at <= primary.read_at);
+    let is_read_since = |primary: &&MemberFacts<'_>| {
+        primary.process == Process::Recorded && left_at.is_some_and(|at| at <= primary.read_at)
+    };
     if let Some(after) = facts.primary().filter(is_read_since).and_then(|primary| AofSize::of(&primary.info)) {
         return Cutoff::Appended { keys, after };
     }

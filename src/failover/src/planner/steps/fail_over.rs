@@ -5,8 +5,8 @@ use cfgserver_state::Command;
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::durations::DEMOTED_MS;
-use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::facts::member::Link;
+use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::order::Action;
 use crate::planner::rules::outage::Remedy;
 use crate::planner::rules::purpose::SelectionPurpose;

@@ -8,9 +8,9 @@ use cfgserver_model::{Address, FailoverKind, GroupMode, Instant, Role, RunId, Sp
 use cfgserver_protocol::FailoverOptions;
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
-use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::history::Extent;
+use crate::planner::facts::missed_writes::accepted_gap_ms;
 use crate::planner::facts::restart::needs_recovery;
 use crate::planner::facts::succession::needs_unanimity;
 use crate::planner::input::PlannerInput;

@@ -42,9 +42,11 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
                 }
                 match member.cutoff {
                     Some(Cutoff::Left { keys, .. }) => text.push_str(&format!(" left with {keys} keys")),
-                    Some(Cutoff::GivenUp { keys: Some(keys), .. } | Cutoff::Lacking { keys } | Cutoff::Appended { keys, .. }) => {
-                        text.push_str(&format!(" given up for {keys} keys"))
-                    }
+                    Some(
+                        Cutoff::GivenUp { keys: Some(keys), .. }
+                        | Cutoff::Lacking { keys }
+                        | Cutoff::Appended { keys, .. },
+                    ) => text.push_str(&format!(" given up for {keys} keys")),
                     Some(Cutoff::GivenUp { keys: None, .. }) => text.push_str(" given up for an offset"),
                     None => {}
                 }

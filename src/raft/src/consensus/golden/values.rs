@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{AofSize, 
-    Address, AutoFailover, ClusterId, Cutoff, FailoverAbortReason, FailoverKind, GroupId, GroupMode, GroupName,
-    HostName, IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode, Quarantine,
-    ReconfStep, ReplicationPosition, RunId, Setting, Timestamp,
+use cfgserver_model::{
+    Address, AofSize, AutoFailover, ClusterId, Cutoff, FailoverAbortReason, FailoverKind, GroupId, GroupMode,
+    GroupName, HostName, IdentityPolicy, Lineage, Member, MyId, Node, NodeRole, OrderAuthority, PlannedWorkMode,
+    Quarantine, ReconfStep, ReplicationPosition, RunId, Setting, Timestamp,
 };
 use cfgserver_state::{
     AnnouncedAddress, Command, Entry, Relocation, ResetGroup, SharedSetting, SharedSettings, StateHeader, SwitchProof,
@@ -265,8 +265,11 @@ pub(super) fn commands() -> Vec<Command> {
             run_id: run_id('b'),
             check: Default::default(),
             gap_ms: None,
-            cutoffs: BTreeMap::from([(v4(1), Cutoff::Left { keys: 10, snapshot_keys: Some(12) }), (v4(3), Cutoff::Lacking { keys: 10 }),
-(v4(4), Cutoff::Appended { keys: 10, after: AofSize { bytes: 500, omits_base: true } })]),
+            cutoffs: BTreeMap::from([
+                (v4(1), Cutoff::Left { keys: 10, snapshot_keys: Some(12) }),
+                (v4(3), Cutoff::Lacking { keys: 10 }),
+                (v4(4), Cutoff::Appended { keys: 10, after: AofSize { bytes: 500, omits_base: true } }),
+            ]),
         },
     ]);
     commands
