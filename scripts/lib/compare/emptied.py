@@ -18,7 +18,7 @@ OUTCOME_SECONDS = 25
 # Values of each setting. The first one is the default.
 CASES = {
     "keys": [10_000, 1_000_000],
-    "restart-after-ms": [0, 500, 2000],
+    "restart-after-ms": [0, 100, 500, 2000],
     "down-after-milliseconds": [1000, 30000],
     "refused-after-milliseconds": [0, 50],
     "repl-diskless-sync": ["yes", "no"],

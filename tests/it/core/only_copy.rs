@@ -28,7 +28,7 @@ fn has(redis: &Redis, key: &str) -> bool {
 #[track_caller]
 fn wait_status(node: &Node, words: &str) -> String {
     let mut status = String::new();
-    wait_until(&format!("status says {words:?}"), 3 * SOON, || {
+    wait_until(&format!("status says {words:?}"), SOON, || {
         status = node.run(&["status", "orders"]).1;
         status.contains(words)
     });
@@ -80,7 +80,7 @@ fn a_write_just_before_the_stop_is_awaited_or_held() {
     group.members[0].kill();
     group.members[1].restart();
     // A sample may just have caught the write.
-    wait_until("the timer has ended, or there is none", 3 * SOON, || {
+    wait_until("the timer has ended, or there is none", SOON, || {
         node.primary_of("orders") == replica || node.run(&["status", "orders"]).1.contains("writes on its disk")
     });
     group.members[0].restart();
