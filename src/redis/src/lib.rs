@@ -20,7 +20,8 @@ pub use link::{InstanceTarget, Link, RedisReply, auth_error, auth_request, reque
 pub use replication::{
     BacklogLink, CommandReader, DatabaseClues, DeletedKey, DeletionCause, DeletionLookup, DivergedWrites,
     DivergedWritesError, DivergedWritesSource, ExpiryTracker, FullSyncLink, RdbFraming, ResyncError, StreamCommand,
-    StreamError, StreamLink, WriteTally, classify_deletions, read_diverged_writes, unknown_database_guard,
+    StreamError, StreamLink, WriteTally, classify_deletions, is_scratch_key, left_out_write, read_diverged_writes,
+    unknown_database_guard,
 };
 pub use sent_secrets::SentSecrets;
 pub use subscription::{PubSubEvent, Subscription};

@@ -9,7 +9,7 @@ use cfgserver_model::WriteLoss;
 use cfgserver_model::text::shell;
 use serde_json::Value;
 
-use super::keys::for_replay;
+use super::keys::{for_replay, left_out_warning};
 use super::{LostOptions, amount, export_command, loss, saved, when};
 
 /// Why nothing is printed, and what to type instead.
@@ -51,6 +51,10 @@ async fn print(options: &LostOptions, nodes: &ClusterClient, reports: &[Value]) 
     })?;
     if matches!(amount(report), WriteLoss::Unknown { .. }) {
         complain!("cfgserver: these are only the last of the lost writes; {}", loss(report));
+    }
+    if let Ok(Some(warning)) = left_out_warning(&commands) {
+        complain!("cfgserver: {warning}");
+        complain!("To list the keys: cfgserver lost {}", shell::operand_with(group, "--full"));
     }
     output::print(&commands);
     Ok(())

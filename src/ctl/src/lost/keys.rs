@@ -1,13 +1,14 @@
 //! Processes saved lost writes: groups them by key, and filters them for replay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::Timestamp;
 use cfgserver_model::text::count;
 use cfgserver_model::writes::CommandEffect;
 use cfgserver_redis::{
-    CommandReader, DeletionLookup, ExpiryTracker, StreamCommand, StreamError, WriteTally, unknown_database_guard,
+    CommandReader, DeletionLookup, ExpiryTracker, StreamCommand, StreamError, WriteTally, is_scratch_key,
+    left_out_write, unknown_database_guard,
 };
 use serde::Serialize;
 
@@ -31,15 +32,20 @@ pub(super) struct LostKey {
 pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
     let mut found: BTreeMap<(Option<u32>, Bytes), (u64, Vec<Bytes>)> = BTreeMap::new();
     each(commands, None, |command| {
-        let CommandEffect::Write(keys) = CommandEffect::of(&command.args) else {
+        let left_out = left_out_write(&command.args);
+        let words = left_out.as_ref().unwrap_or(&command.args);
+        let CommandEffect::Write(keys) = CommandEffect::of(words) else {
             return;
         };
         let keys = if keys.is_empty() { vec![&b""[..]] } else { keys };
-        for key in keys {
+        for key in keys.into_iter().filter(|key| !is_scratch_key(key)) {
             let key = Bytes::copy_from_slice(key);
             let (writes, last) = found.entry((command.database, key)).or_default();
             *writes += 1;
-            last.clone_from(&command.args);
+            last.clone_from(words);
+            if left_out.is_some() {
+                last.insert(0, "(not replayed)".into());
+            }
         }
     })?;
     let key = |((database, key), (writes, last)): ((Option<u32>, Bytes), (u64, Vec<Bytes>))| LostKey {
@@ -84,8 +90,7 @@ fn shortened(text: &str) -> String {
 /// Returns the commands to replay, or `None` if the database of some is unknown. `database` is that
 /// of the writes before the first `SELECT`.
 ///
-/// Leaves out the commands for keys that have expired by `now`. Replaying one of them would
-/// overwrite a newer value and then delete it.
+/// Filters the commands again, as when they were saved, because more keys have expired by `now`.
 pub(super) fn for_replay(
     commands: &[u8],
     database: Option<u32>,
@@ -101,6 +106,33 @@ pub(super) fn for_replay(
     })?;
     living.extend(tally.finish().1);
     Ok(Some(living).filter(|living| !living.starts_with(&unknown_database_guard())))
+}
+
+/// Returns a warning about the writes that `for_replay` has left out, if there are any.
+pub(super) fn left_out_warning(replay: &[u8]) -> Result<Option<String>, StreamError> {
+    let mut of_databases = BTreeSet::new();
+    let mut dependent = 0;
+    let mut example = String::new();
+    each(replay, None, |command| {
+        let Some(words) = left_out_write(&command.args) else {
+            return;
+        };
+        if CommandEffect::of(&words) == CommandEffect::Write(Vec::new()) {
+            of_databases.insert(readable(&words[0].to_ascii_uppercase()));
+        } else {
+            dependent += 1;
+            example = shortened(&words.iter().take(2).map(|word| readable(word)).collect::<Vec<_>>().join(" "));
+        }
+    })?;
+    let mut reasons = Vec::new();
+    for name in of_databases {
+        reasons.push(format!("{name} and the writes that it made void, because it would also hit all newer data"));
+    }
+    if dependent > 0 {
+        let writes = count(dependent, "write");
+        reasons.push(format!("{writes} depending on an expired, flushed or swapped key, such as {example}"));
+    }
+    Ok((!reasons.is_empty()).then(|| format!("left out: {}", reasons.join("; "))))
 }
 
 /// Calls `take` on each command of a saved file, which begins in `database`.
@@ -164,6 +196,18 @@ mod playback_tests {
         }
         let known = stream(&["SELECT 0", "SET b 1"]);
         assert_eq!(for_replay(&known, Some(2), Timestamp(1)).unwrap(), Some(known));
+    }
+
+    #[test]
+    fn writes_that_are_left_out_are_named() {
+        let saved = stream(&["SELECT 5", "SET a 1", "FLUSHALL", "SUNIONSTORE board a", "SET b 1"]);
+        let replay = for_replay(&saved, None, Timestamp(1)).unwrap().unwrap();
+        let warning = left_out_warning(&replay).unwrap().unwrap();
+        assert!(warning.starts_with("left out: FLUSHALL and") && warning.ends_with("SUNIONSTORE board"), "{warning}");
+        let expected = "    db5 (all keys): 1 write, last (not replayed) FLUSHALL\n    db5 b: 1 write, last SET b 1\n    \
+                        db5 board: 1 write, last (not replayed) SUNIONSTORE board a\n";
+        assert_eq!(lines(&keys(&replay).unwrap(), false), expected);
+        assert_eq!(left_out_warning(&stream(&["SELECT 5", "SET b 1"])).unwrap(), None);
     }
 
     #[test]

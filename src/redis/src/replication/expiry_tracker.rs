@@ -11,10 +11,12 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use cfgserver_model::writes::{KeyPart, WriteCommand, client_form};
 use cfgserver_model::{DurationMs, Timestamp};
 
 use crate::replication::StreamCommand;
 use crate::replication::key_changes::{KeyChange, KeyLifetime, key_changes};
+use crate::replication::replay_plan::{Ending, ReplayPlan, ReplayStep, without_deadline};
 
 /// Assumed maximum clock skew between two hosts.
 pub(super) const CLOCK_SKEW_MS: DurationMs = 2_000;
@@ -71,6 +73,9 @@ pub struct ExpiryTracker {
     /// The final key states of the first pass, and the lookup results; `None` during the first
     /// pass.
     known: Option<(ByKey<TrackedKeyState>, DeletionLookup)>,
+    plan: ReplayPlan,
+    /// The offset of the last expiry of each hash field, from the first pass.
+    field_expiries: ByKey<u64>,
 }
 
 pub(super) fn hash_of(database: Option<u32>, key: &[u8], field: Option<&[u8]>) -> u64 {
@@ -99,7 +104,14 @@ impl DeletedKey {
 
 impl ExpiryTracker {
     pub fn new(now: Timestamp) -> Self {
-        Self { now: Timestamp(now.0 + CLOCK_SKEW_MS), keys: ByKey::default(), questions: Vec::new(), known: None }
+        Self {
+            now: Timestamp(now.0 + CLOCK_SKEW_MS),
+            keys: ByKey::default(),
+            questions: Vec::new(),
+            known: None,
+            plan: ReplayPlan::default(),
+            field_expiries: ByKey::default(),
+        }
     }
 
     /// Returns the keys that were deleted without an earlier write in this stream, and so must be
@@ -110,20 +122,42 @@ impl ExpiryTracker {
 
     /// Starts the second pass, using the lookup results.
     #[must_use]
-    pub fn second_pass(self, answers: DeletionLookup) -> Self {
-        Self { known: Some((self.keys, answers)), ..Self::new(Timestamp(self.now.0 - CLOCK_SKEW_MS)) }
+    pub fn second_pass(mut self, answers: DeletionLookup) -> Self {
+        self.plan.decide(self.now.0, &answers);
+        Self { known: Some((self.keys, answers)), keys: ByKey::default(), questions: Vec::new(), ..self }
     }
 
     /// Processes the next command. Returns the cause if it is a deletion; any other command is
     /// attributed to a client.
     pub fn observe(&mut self, command: &StreamCommand) -> DeletionCause {
+        let cause = self.track(command);
+        if self.known.is_none() {
+            let ending = is_lone_deletion(&command.args).then(|| self.ending(command, cause));
+            self.plan.observe(command, ending);
+        }
+        cause
+    }
+
+    fn ending(&self, deletion: &StreamCommand, cause: DeletionCause) -> Ending {
+        match self.keys.get(&hash_of(deletion.database, &deletion.args[1], None)) {
+            Some(TrackedKeyState::Asked) => Ending::Asked,
+            _ if cause == DeletionCause::Client => Ending::Deleted,
+            _ => Ending::Expired,
+        }
+    }
+
+    fn track(&mut self, command: &StreamCommand) -> DeletionCause {
         let database = command.database;
         match command.args.as_slice() {
-            // Redis replicates an expiry in uppercase and with a single key, so any other deletion is a client's.
-            [name, key] if matches!(&**name, b"DEL" | b"UNLINK") => self.delete(database, key, None),
+            [_, key] if is_lone_deletion(&command.args) => self.delete(database, key, None),
             [name, key, fields @ ..] if &**name == b"HDEL" => {
                 let deletions: Vec<DeletionCause> =
                     fields.iter().map(|field| self.delete(database, key, Some(field))).collect();
+                for (field, deletion) in fields.iter().zip(&deletions) {
+                    if self.known.is_none() && *deletion == DeletionCause::Expiry {
+                        self.field_expiries.insert(hash_of(database, key, Some(field)), command.end);
+                    }
+                }
                 let all = [DeletionCause::Client, DeletionCause::Unclear];
                 let deletion = all.into_iter().find(|one| deletions.contains(one));
                 if deletion != Some(DeletionCause::Client) {
@@ -191,26 +225,57 @@ impl ExpiryTracker {
         }
     }
 
-    /// Whether everything that a command writes has expired since. Replaying it would overwrite
-    /// newer values and then expire immediately.
-    pub(super) fn is_over(&self, command: &StreamCommand) -> bool {
+    /// Returns the commands that replay a command of the second pass, given what `observe` said of it.
+    pub(super) fn replay(&self, command: &StreamCommand, cause: DeletionCause) -> Vec<ReplayStep> {
+        let mut steps = Vec::new();
+        let words = client_form(command.args.clone()).filter(|_| cause == DeletionCause::Client);
+        if let Some(args) = words.and_then(|words| self.without_expired_fields(command, words)) {
+            steps = self.plan.steps(&StreamCommand { args, database: command.database, end: command.end });
+        }
+        if !is_lone_deletion(&command.args) {
+            steps.extend(self.plan.closing_steps(command));
+        }
+        steps
+    }
+
+    /// Returns a write without the hash fields that have expired since, or `None` if no field is left.
+    /// Replaying them would overwrite newer values and then delete them.
+    fn without_expired_fields(&self, command: &StreamCommand, mut words: Vec<Bytes>) -> Option<Vec<Bytes>> {
+        let changes = key_changes(&command.args);
+        let fields: Vec<_> = changes.iter().filter(|change| change.field.is_some()).collect();
+        let is_over = |field: Option<&[u8]>| self.is_field_over(command, field);
+        if fields.iter().any(|change| is_over(change.field)) {
+            let write = WriteCommand::of(words)?.filter(|touch| match &touch.part {
+                KeyPart::Member(_, field) => !is_over(Some(field)),
+                _ => false,
+            });
+            words = write?.args;
+        }
+        match fields.first().and_then(|change| change.life) {
+            // The remaining fields have outlived this time, so a later write has replaced it.
+            Some(KeyLifetime::Until(at)) if at <= self.now.0 => without_deadline(words),
+            _ => Some(words),
+        }
+    }
+
+    fn is_field_over(&self, command: &StreamCommand, field: Option<&[u8]>) -> bool {
         let Some((ends, answers)) = &self.known else {
             return false;
         };
-        let is_over = |change: &KeyChange<'_>| {
-            let hash = hash_of(command.database, change.key, change.field);
-            match ends.get(&hash) {
-                Some(TrackedKeyState::Over) => true,
-                Some(TrackedKeyState::Lives(KeyLifetime::Until(at))) => *at <= self.now.0,
-                Some(TrackedKeyState::Asked) => answers.deletions.get(&hash) != Some(&DeletionCause::Client),
-                _ => false,
-            }
-        };
-        let changes = key_changes(&command.args);
-        let (fields, keys): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change.field.is_some());
-        let all_over = |changes: &[&KeyChange<'_>]| !changes.is_empty() && changes.iter().all(|change| is_over(change));
-        all_over(&keys) || all_over(&fields)
+        let hash = hash_of(command.database, &command.args[1], field);
+        match ends.get(&hash) {
+            Some(TrackedKeyState::Over) => true,
+            Some(TrackedKeyState::Lives(KeyLifetime::Until(at))) if *at <= self.now.0 => true,
+            Some(TrackedKeyState::Asked) => answers.deletions.get(&hash) != Some(&DeletionCause::Client),
+            _ => self.field_expiries.get(&hash).is_some_and(|offset| command.end < *offset),
+        }
     }
+}
+
+/// Whether a command has the form in which Redis replicates an expiry: in uppercase, with a single
+/// key. Any other deletion is a client's.
+fn is_lone_deletion(words: &[Bytes]) -> bool {
+    matches!(words, [name, _] if matches!(&**name, b"DEL" | b"UNLINK"))
 }
 
 #[cfg(test)]
@@ -253,7 +318,7 @@ mod tests {
             let is_deletion = ["DEL", "UNLINK", "HDEL"].contains(&words[0].to_ascii_uppercase().as_str());
             match lives.observe(command) {
                 deletion if is_deletion => seen.push(format!("{deletion:?}")),
-                _ if lives.is_over(command) => seen.push("over".to_owned()),
+                cause if lives.replay(command, cause).is_empty() => seen.push("over".to_owned()),
                 _ => seen.push("write".to_owned()),
             }
         }

@@ -10,6 +10,7 @@ use cfgserver_model::resp::encode_request;
 use cfgserver_model::writes::{CommandEffect, client_form};
 
 use crate::replication::expiry_tracker::hash_of;
+use crate::replication::replay_plan::{ReplayStep, left_out_write};
 use crate::replication::{DeletionCause, ExpiryTracker, StreamCommand};
 
 /// Size of the chunks in which commands are emitted.
@@ -61,6 +62,9 @@ impl WriteTally {
     /// Adds a command. Returns the buffered commands once they fill a chunk, but never a part of a transaction.
     pub fn add(&mut self, command: &StreamCommand) -> Option<Bytes> {
         match CommandEffect::of(&command.args) {
+            CommandEffect::Upkeep if left_out_write(&command.args).is_some() => {
+                self.emit(&ReplayStep { database: command.database, words: command.args.clone() });
+            }
             CommandEffect::Upkeep | CommandEffect::Message => {}
             CommandEffect::Frame if command.args[0].eq_ignore_ascii_case(b"MULTI") => {
                 self.transaction = TallyTransaction::Begins
@@ -75,33 +79,40 @@ impl WriteTally {
                     self.transaction = TallyTransaction::Relayed;
                 }
             }
-            CommandEffect::Write(keys) => match self.lives.observe(command) {
-                DeletionCause::Expiry => {}
-                DeletionCause::Unclear => self.count.at_least = true,
-                DeletionCause::Client => self.write(command, &keys),
-            },
+            CommandEffect::Write(keys) => {
+                let cause = self.lives.observe(command);
+                match cause {
+                    DeletionCause::Expiry => {}
+                    DeletionCause::Unclear => self.count.at_least = true,
+                    DeletionCause::Client => self.count_write(command, &keys),
+                }
+                for step in self.lives.replay(command, cause) {
+                    self.emit(&step);
+                }
+            }
         }
         let is_full = self.part.len() >= PART_BYTES && self.transaction == TallyTransaction::None;
         is_full.then(|| self.part.split().freeze())
     }
 
-    fn write(&mut self, command: &StreamCommand, keys: &[&[u8]]) {
-        let Some(words) = client_form(command.args.clone()) else {
+    fn count_write(&mut self, command: &StreamCommand, keys: &[&[u8]]) {
+        if client_form(command.args.clone()).is_none() {
             return;
-        };
+        }
         let before = self.part.len();
         encode_request(&command.args, &mut self.part);
         self.count.writes += 1;
         self.count.bytes += (self.part.len() - before) as u64;
         self.keys.extend(keys.iter().map(|key| hash_of(command.database, key, None)));
         self.part.truncate(before);
-        if self.lives.is_over(command) {
-            return;
-        }
-        let destination = command.database.map_or(Destination::Unknown, Destination::Database);
+    }
+
+    fn emit(&mut self, step: &ReplayStep) {
+        let before = self.part.len();
+        let destination = step.database.map_or(Destination::Unknown, Destination::Database);
         if destination != self.destination {
             self.destination = destination;
-            match command.database {
+            match step.database {
                 Some(database) => encode_request(&["SELECT", &database.to_string()], &mut self.part),
                 None => self.part.extend_from_slice(&unknown_database_guard()),
             }
@@ -110,7 +121,7 @@ impl WriteTally {
             encode_request(&["MULTI"], &mut self.part);
             self.transaction = TallyTransaction::Open(before);
         }
-        encode_request(&words, &mut self.part);
+        encode_request(&step.words, &mut self.part);
     }
 
     fn end_transaction(&mut self) {
