@@ -13,7 +13,16 @@ fn start(lab: &Lab, options: &[&str]) -> (Cluster, Group) {
     let mut cluster = Cluster::start(lab, 1);
     let group = Group::start_with(lab, "orders", 1, options);
     cluster.monitor(&group, DOWN_AFTER_MS);
+    wait_recorded(&cluster, &group);
     (cluster, group)
+}
+
+/// A replica that stops within a moment of its discovery is not on record as a copy of the group.
+fn wait_recorded(cluster: &Cluster, group: &Group) {
+    wait_status(&cluster.nodes[0], "could take over");
+    holds_for("the replica is in sync", Duration::from_millis(1_500), || {
+        group.members[1].follows(group.members[0].port)
+    });
 }
 
 fn fill(redis: &Redis, keys: u32) {
@@ -74,7 +83,7 @@ fn a_write_just_before_the_stop_is_awaited_or_held() {
     let (cluster, mut group) = start(&lab, &[]);
     let (node, replica) = (&cluster.nodes[0], group.members[1].port);
     group.members[1].kill();
-    wait_status(node, "is down");
+    wait_status(node, "down for");
     holds_for("the primary is idle", Duration::from_secs(2), || !has(&group.members[0], "last"));
     assert!(group.members[0].call(&["SET", "last", "1"]).is_ok());
     group.members[0].kill();
@@ -106,7 +115,7 @@ fn a_primary_with_a_repaired_file_is_held_until_it_is_promoted() {
 
     let (node, held) = (&cluster.nodes[0], group.members[0].address().to_string());
     let status = wait_status(node, "more than its group has");
-    assert!(status.contains(&format!("failover orders --allow-old-data --to {held}")), "{status}");
+    assert!(status.contains(&format!("orders --allow-old-data --to {held} ")), "{status}");
     wait_until("it takes no writes", SOON, || group.members[0].call(&["SET", "stray", "1"]).is_error());
     let (code, text) = node.run(&["failover", "orders", "--allow-old-data", "--to", &held, "--yes"]);
     assert_eq!(code, 0, "{text}");
@@ -127,6 +136,7 @@ fn redis_6_that_restarts_from_an_old_snapshot_wipes_no_replica() {
     fill(&group.members[0], 100);
     let mut cluster = Cluster::start(&lab, 1);
     cluster.monitor(&group, 30_000);
+    wait_recorded(&cluster, &group);
     assert!(group.members[0].call(&["SAVE"]).is_ok());
     assert!(group.members[0].call(&["SET", "last", "1"]).is_ok());
     wait_until("the replica has the write", SOON, || has(&group.members[1], "last"));

@@ -160,11 +160,11 @@ fn an_emptied_redis_6_whose_keys_had_ttls_is_reported_if_no_replica_can_take_ove
         !primary.call(&["INFO", "keyspace"]).text().contains("avg_ttl=0")
     });
     must(&node, &["group", "add", "orders", &primary.address().to_string()]);
-    wait_for(&node, &["status"], 0, "OK");
+    wait_for(&node, &["status"], 2, "priority 0");
     primary.kill();
     primary.restart_empty();
     wait_for(&node, &["lost"], 0, "restarted without its keys");
-    wait_for(&node, &["status", "orders"], 2, "lost writes");
+    wait_for(&node, &["status"], 2, "lost writes");
 }
 
 #[test]

@@ -51,8 +51,8 @@ impl Simulation {
     }
 
     fn release(&mut self, group: &Group, advice: &str) {
-        // Without a primary, there is nothing to attach the member to.
-        if group.outage.is_some() || self.core.chance.permille(500) {
+        // Without a primary, there is nothing to attach the member to. Nobody gives up confirmed writes without need.
+        if group.outage.is_some() || !group.manages_minimum() && self.core.chance.permille(500) {
             self.core.coverage.mark(HELD_PROMOTED);
             return self.follow_advice(group.name.as_str(), advice);
         }

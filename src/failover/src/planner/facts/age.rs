@@ -14,9 +14,8 @@ use cfgserver_model::{
 
 use crate::planner::durations::{ROUNDING_MS, SHORT_GAP_MS};
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::history::{FormerStream, History, Kinship};
+use crate::planner::facts::history::{FormerStream, History, Kinship, is_only_pings};
 use crate::planner::facts::member::{Link, MemberFacts};
-use crate::planner::facts::missing_keys::is_only_pings;
 
 /// Instances that are stopped together end this far apart.
 pub(crate) const TOGETHER_MS: DurationMs = 250;
@@ -86,7 +85,10 @@ pub(crate) fn was_connected_until_restart(facts: &Facts<'_>, replica: &MemberFac
         return false;
     };
     let kept_running = replica.link.has_replicated() && !replica.has_restarted() && replica.record.old.is_none();
-    kept_running && served_at.since(until) <= TOGETHER_MS && lag_ms(facts, replica) <= SHORT_GAP_MS
+    // The link of a master that was disconnected, or of a chained replica, says nothing about the primary.
+    let is_direct = replica.info.primary == Some(facts.group.primary) || replica.info.has_stepped_down();
+    let was_linked = is_direct && replica.history == History::Current;
+    kept_running && was_linked && served_at.since(until) <= TOGETHER_MS && lag_ms(facts, replica) <= SHORT_GAP_MS
 }
 
 /// Returns the latest moment at which the member can have had every write. A chained replica is no newer than the one it is linked to.

@@ -2,7 +2,17 @@
 //!
 //! Redis draws a new id at each promotion and restart, and reports the previous one as its second id.
 
-use cfgserver_model::{Group, InstanceInfo, Lineage, Member, ReplicationPosition, Role};
+use cfgserver_model::{DurationMs, Group, InstanceInfo, Lineage, Member, PING_BYTES, ReplicationPosition, Role};
+
+use crate::planner::durations::SIMULTANEOUS_MS;
+
+/// Default interval at which a primary sends PING to its replicas.
+const PING_EVERY_MS: DurationMs = 10_000;
+
+/// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
+pub(crate) fn is_only_pings(bytes: u64, ms: DurationMs) -> bool {
+    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + SIMULTANEOUS_MS) / PING_EVERY_MS
+}
 
 /// How the replication ids of two instances or records are related.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -62,7 +62,7 @@ pub(crate) fn identify(
 fn held(group: &Group, address: Address, evidence: &str) -> Quarantine {
     let promote = shell::operand_with(&group.name, &format!("--allow-old-data {}", shell::option("--to", address)));
     format!(
-        "{} ({evidence}), and takes no writes. To make it the primary, and lose the writes since it left: cfgserver failover {promote}. \
+        "{} ({evidence}), and takes no writes. To make it the primary: cfgserver failover {promote} (which loses the writes since it left). \
          To delete its keys instead: {}",
         Quarantine::MORE_DATA,
         attach_command(group, address)

@@ -10,10 +10,9 @@ use cfgserver_state::FILES_LEVEL;
 use crate::planner::facts::age;
 use crate::planner::facts::age::{Gap, TOGETHER_MS};
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::history::data_position;
+use crate::planner::facts::history::{data_position, is_only_pings};
 use crate::planner::facts::identity::was_primary;
 use crate::planner::facts::member::{Link, MemberFacts};
-use crate::planner::facts::missing_keys::is_only_pings;
 
 /// Whether a replica lacks a write that `holder` has on its disk.
 pub(crate) fn lacks_write_of(facts: &Facts<'_>, replica: &MemberFacts<'_>, holder: Address) -> bool {

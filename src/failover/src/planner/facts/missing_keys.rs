@@ -8,17 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{
-    Address, DurationMs, Group, InstanceInfo, KeyCount, MissingKeys, PING_BYTES, Sighting, StreamHistory,
-};
+use cfgserver_model::{Address, Group, InstanceInfo, KeyCount, MissingKeys, Sighting, StreamHistory};
 
 use crate::planner::durations::SIMULTANEOUS_MS;
 use crate::planner::facts::group::Facts;
-use crate::planner::facts::history::Kinship;
+use crate::planner::facts::history::{Kinship, is_only_pings};
 use crate::planner::facts::member::MemberFacts;
-
-/// Default interval at which a primary sends PING to its replicas.
-const PING_EVERY_MS: DurationMs = 10_000;
 
 /// Checks a replica for dropped keys against the primary's observed key counts or, if there are
 /// none, against the other replicas'.
@@ -101,11 +96,6 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
     let is_evicting = own.first().is_some_and(|first| first.evicted_keys < now.evicted_keys);
     let fewest = wanted.iter().min_by_key(|place| place.keys);
     by_offset.flatten().or_else(|| as_of(fewest.filter(|_| is_evicting)?))
-}
-
-/// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
-pub(crate) fn is_only_pings(bytes: u64, ms: DurationMs) -> bool {
-    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + SIMULTANEOUS_MS) / PING_EVERY_MS
 }
 
 #[cfg(test)]

@@ -10,8 +10,7 @@ use cfgserver_model::{
 };
 
 use crate::planner::durations::LONG_AGO_MS;
-use crate::planner::facts::history::{History, Kinship, data_position};
-use crate::planner::facts::missing_keys::is_only_pings;
+use crate::planner::facts::history::{History, Kinship, data_position, is_only_pings};
 
 /// So many more keys may have been on their way to the replicas of a small data set.
 const IN_FLIGHT_KEYS: u64 = 10;
