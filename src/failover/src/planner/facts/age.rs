@@ -85,9 +85,10 @@ pub(crate) fn was_connected_until_restart(facts: &Facts<'_>, replica: &MemberFac
         return false;
     };
     let kept_running = replica.link.has_replicated() && !replica.has_restarted() && replica.record.old.is_none();
-    // The link of a master that was disconnected, or of a chained replica, says nothing about the primary.
+    // The link of a master that was disconnected, of a chained replica, or of one that was still loading says nothing about the primary.
+    let was_ready = facts.sighting(replica.address).is_some_and(|seen| seen.continuity.ready_at <= served_at);
     let is_direct = replica.info.primary == Some(facts.group.primary) || replica.info.has_stepped_down();
-    let was_linked = is_direct && replica.history == History::Current;
+    let was_linked = was_ready && is_direct && replica.history == History::Current;
     kept_running && was_linked && served_at.since(until) <= TOGETHER_MS && lag_ms(facts, replica) <= SHORT_GAP_MS
 }
 
