@@ -13,6 +13,7 @@ __all__ = ["STORIES"]
 
 CACHE = (*NO_PERSISTENCE, *FullCache.CONFIG)
 HANG = TradeOff("A process that hangs looks like a busy one, and gets as long as under Sentinel.", extra_downtime_s=25)
+WRITES_ON_DISK = TradeOff("Only the dead primary's disk has the last writes, so the group waits for it, or for an operator.", awaits_operator=True)
 
 
 # --- crashes and planned work ---
@@ -212,7 +213,7 @@ def full_cache_smaller_replica(d: Deployment) -> None:
 
 
 @also_without_rewrites
-@story()
+@story(WRITES_ON_DISK, with_defaults=WRITES_ON_DISK, with_earlier_defaults=WRITES_ON_DISK)
 def crash_after_replica_restart(d: Deployment) -> None:
     """The primary dies one second after its replica has restarted with its AOF."""
     primary, replica = d.start(config=AOF)

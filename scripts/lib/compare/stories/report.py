@@ -41,7 +41,8 @@ def lines(results: Results, has_defaults: bool) -> tuple[list[str], bool]:
             if sentinel := outcomes.get(Sentinel.name):
                 row.verdict = judge(sentinel, cfgserver, row.trade_off)
             if earlier := outcomes.get(Earlier.name):
-                row.change = judge(earlier, cfgserver, story.earlier_defaults_trade_off if has_defaults else NO_TRADE_OFF)
+                accepted = story.earlier_defaults_trade_off
+                row.change = judge(earlier, cfgserver, accepted if has_defaults or accepted.awaits_operator else NO_TRADE_OFF)
         rows.append(row)
     return table(rows)
 

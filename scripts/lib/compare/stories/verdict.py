@@ -28,6 +28,8 @@ class TradeOff:
     extra_downtime_s: float = 0
     extra_primaries: int = 0
     detached_replicas: int = 0
+    awaits_operator: bool = False
+    """The group may end without a primary, if the other system has lost writes instead."""
     extra_harm: Mapping[str, int] = field(default_factory=dict)
     """Counts by the kind of harm, in a story in which nothing is broken."""
 
@@ -37,6 +39,8 @@ NO_TRADE_OFF = TradeOff("")
 
 def is_worse(one: Outcome, other: Outcome, accepted: TradeOff = NO_TRADE_OFF) -> bool:
     """Whether `one` is worse in any respect. An advantage in another respect does not make up for that."""
+    if accepted.awaits_operator and not one.topology.writable and other.lost_writes:
+        return False
     topology = replace(one.topology, extra_primaries=max(0, one.topology.extra_primaries - accepted.extra_primaries),
                        detached_replicas=max(0, one.topology.detached_replicas - accepted.detached_replicas))
     if topology.defect() > other.topology.defect():

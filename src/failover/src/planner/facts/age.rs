@@ -88,7 +88,8 @@ pub(crate) fn was_connected_until_restart(facts: &Facts<'_>, replica: &MemberFac
     // The link of a master that was disconnected, of a chained replica, or of one that was still loading says nothing about the primary.
     let was_ready = facts.sighting(replica.address).is_some_and(|seen| seen.continuity.ready_at <= served_at);
     let is_direct = replica.info.primary == Some(facts.group.primary) || replica.info.has_stepped_down();
-    let was_linked = was_ready && is_direct && replica.history == History::Current;
+    let is_same_stream = replica.history == History::Current || replica.info.lineage.is_none();
+    let was_linked = was_ready && is_direct && is_same_stream;
     kept_running && was_linked && served_at.since(until) <= TOGETHER_MS && lag_ms(facts, replica) <= SHORT_GAP_MS
 }
 
