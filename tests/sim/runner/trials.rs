@@ -7,7 +7,9 @@ use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
 /// Expected failures of the simulator `groups`: a seed, and how it fails.
-const FAILING_SEEDS: [(u64, &str); 2] = [
+const FAILING_SEEDS: [(u64, &str); 3] = [
+    // With `identity strict` and without `CONFIG`, a whole group restarts in its former roles. All members are quarantined, so nothing is reported.
+    (1_862, "the last copy on a disk is kept"),
     // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
     // looks like one that has lost its files.
     (2_447, "a primary that restarted with its data stays"),
