@@ -124,6 +124,22 @@ fn a_primary_with_a_repaired_file_is_held_until_it_is_promoted() {
 }
 
 #[test]
+fn a_replica_that_was_disconnected_for_an_orderly_restart_is_attached_without_a_report() {
+    let Some(lab) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&lab, 1);
+    let mut group = Group::start(&lab, "orders", 1);
+    cluster.monitor(&group, 30_000);
+    wait_recorded(&cluster, &group);
+    _ = group.members[0].try_call(&["SHUTDOWN"]);
+    group.members[0].kill();
+    wait_until("the replica is disconnected", SOON, || group.members[1].info("master_host") == "0.0.0.0");
+    group.members[0].restart();
+    group.wait_all_follow(group.members[0].port);
+    let (_, lost) = cluster.nodes[0].run(&["lost"]);
+    assert!(lost.contains("No lost writes are known"), "{lost}");
+}
+
+#[test]
 fn redis_6_that_restarts_from_an_old_snapshot_wipes_no_replica() {
     let Some((lab, program)) = Lab::open().zip(release("6.2")) else {
         return;

@@ -90,6 +90,14 @@ impl PendingResync<'_> {
                     && info.is_some_and(|info| info.role == Role::Primary)
             };
             let is_covered = info.primary_link_up && info.primary.is_none_or(is_accounted_later);
+            // A replica that the leader had disconnected would have resynced by itself, and a primary's append-only file shows no position.
+            let has_former_stream = info.position().is_some_and(|at| self.group.histories.contains(&at.replid));
+            let has_appended = primary
+                .as_ref()
+                .is_some_and(|primary| primary.aof == AofState::InUse && primary.fork_position().is_none());
+            if info.has_stepped_down() && has_former_stream && has_appended {
+                return (WritePause::NotPaused, None);
+            }
             let (own, wall) = ((self.address, &info), context.times().wall);
             let lost = surplus_report(self.group, own, streamed.as_deref(), primary.as_deref(), wall);
             let lost = lost
