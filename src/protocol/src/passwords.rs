@@ -36,6 +36,7 @@ pub enum PasswordAction {
 pub struct NewPassword {
     /// Empty for the default user.
     pub user: String,
+    /// Empty to change only the rules of a managed user.
     pub password: Password,
     /// ACL rules that declare the user; `None` keeps its rights.
     pub rules: Option<String>,

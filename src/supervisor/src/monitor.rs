@@ -31,7 +31,7 @@ const FIRST_POLL_MS: DurationMs = 10;
 const UNKNOWN_MS_MAX: DurationMs = 5_000;
 /// How long the nodes must have missed a member's new process before its password may be the reason.
 const OFFER_PASSWORD_MS: DurationMs = 2_000;
-const REPORT_MS: DurationMs = 5_000;
+pub(crate) const REPORT_MS: DurationMs = 5_000;
 /// How long a fault must last to be reported.
 const FAULT_MS: DurationMs = 10_000;
 

@@ -7,12 +7,14 @@ use anyhow::{Context, bail, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, InstanceInfo, Instant, StartReport, StartRole};
+use cfgserver_protocol::RunReport;
 use tokio::sync::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::group::{Group, Member, identify};
 use crate::health::Health;
 use crate::instance::{Instance, is_auth_error};
+use crate::monitor::REPORT_MS;
 use crate::nodes::{Nodes, may_need_supervision};
 use crate::{LOG, RunConfig, kept_files, sleep_ms};
 
@@ -32,7 +34,8 @@ pub(crate) enum Role {
     Detached,
 }
 
-/// Waits until the role is known, and returns it with this instance's identity. The reason for waiting is logged and shown by `/ready`.
+/// Waits until the role is known, and returns it with this instance's identity. The reason for waiting is logged, and shown by `/ready`
+/// and `cfgserver status`.
 pub(crate) async fn find_role<'a>(
     config: &'a RunConfig,
     nodes: &Mutex<Nodes<'a>>,
@@ -48,16 +51,21 @@ pub(crate) async fn find_role<'a>(
         asking_since: None,
         is_configured: false,
     };
-    let mut warn_at = Some(clock.now().plus(USUAL_WAIT_MS));
+    let mut report_at = clock.now().plus(USUAL_WAIT_MS);
+    let mut has_warned = false;
     loop {
         let reason = match startup.attempt().await {
             Ok(found) => return found,
             Err(reason) => format!("Redis is not started: {reason:#}"),
         };
-        if warn_at.take_if(|at| clock.now() >= *at).is_some() {
-            warn!(target: LOG, "still waiting: {reason}");
+        health.set(Err(reason.clone()));
+        if clock.now() >= report_at {
+            if !std::mem::replace(&mut has_warned, true) {
+                warn!(target: LOG, "still waiting: {reason}");
+            }
+            startup.report(reason).await;
+            report_at = clock.now().plus(REPORT_MS);
         }
-        health.set(Err(reason));
         sleep_ms(RETRY_MS).await;
     }
 }
@@ -119,6 +127,15 @@ impl Startup<'_, '_> {
             }
         }
         Ok((me, role))
+    }
+
+    /// Tells the leader why Redis is not started.
+    async fn report(&mut self, reason: String) {
+        // The leader also recognises a member by its name, which need not resolve.
+        let name = &self.config.name;
+        let by_name = StartReport { host: name.host.clone(), port: name.port, ..StartReport::default() };
+        let instance = identify(name).await.unwrap_or(by_name);
+        self.nodes.report(&RunReport { instance, fault: Some(reason) }).await;
     }
 
     /// Reports what this process knows, and returns the leader's answer.

@@ -184,7 +184,9 @@ fn a_declared_user_reaches_a_new_replica_and_others_are_left_alone() {
     assert!(client.call(&["AUTH", "app", "of the app"]).is_ok());
     assert!(!client.call(&["GET", "app:1"]).is_error() && client.call(&["GET", "born"]).is_error());
 
-    expect(&node, &declare("off"), 0, "Set");
+    let revoke = |user| ["password", "set", "orders", "--user", user, "--rules", "off"];
+    expect(&node, &revoke("own"), 1, "not declared yet");
+    expect(&node, &revoke("app"), 0, "Set the rules");
     assert!(client.try_call(&["GET", "app:1"]).is_err());
 }
 
@@ -231,9 +233,36 @@ fn no_way_to_rotate_leaves_drift() {
     expect(&node, &["password", "drop-old", "orders", "--force"], 0, "Dropped");
     expect(&node, &["plan", &file], 0, "");
     lab.secret("redis.password", NEW);
+    expect(&node, &["plan", &file], 0, "");
     expect(&node, &["apply", &file, "--yes"], 0, "");
     expect(&node, &["plan", &file], 0, "");
     assert!(all_accept(&group, &["second"], false) && all_accept(&group, &[NEW], true));
+}
+
+#[test]
+fn a_rotation_with_the_files_of_the_fleet_file_leaves_nothing_to_apply() {
+    let Some(lab) = Lab::open() else { return };
+    let (node, group) = (Node::alone(&lab), protected_group(&lab, 0));
+    let (login, app) = (lab.secret("login", OLD), lab.secret("app", "first"));
+    let text = format!(
+        "[defaults]\nauth-pass = {{ file = {login:?} }}\n[defaults.users.app]\npassword = {{ file = {app:?} }}\nrules = \"+ping\"\n\
+         [groups.orders]\ninstances = [\"{}\"]\n",
+        group.members[0].address()
+    );
+    let file = lab.secret("fleet.toml", &text);
+    expect(&node, &["apply", &file, "--yes"], 0, "");
+    node.wait_in_sync("orders", 0);
+
+    let both = lab.secret("login", &format!("{OLD}\n{NEW}\n"));
+    expect(&node, &["password", "set", "orders", "--file", &both], 1, "several lines");
+    expect(&node, &["plan", &file], 1, "several lines");
+    expect(&node, &["password", "set", "orders", "--file", &lab.secret("login", NEW)], 0, "Set");
+    expect(&node, &["password", "set", "orders", "--user", "app", "--file", &lab.secret("app", "second")], 0, "Set");
+    expect(&node, &["plan", &file], 0, "");
+    expect(&node, &["password", "drop-old", "orders", "--user", "app", "--user", "default", "--force"], 0, "Dropped");
+    expect(&node, &["plan", &file], 0, "");
+    lab.secret("login", "third");
+    expect(&node, &["plan", &file], 2, "auth-pass");
 }
 
 #[test]
@@ -301,4 +330,8 @@ fn an_instance_that_was_opened_on_purpose_stays_open() {
     replica.restart();
     wait_until("status names it", FAILOVER, || node.call(&["CFG", "STATUS"]).text().contains("password-ignored"));
     assert!(!Client::connect(replica.port).unwrap().call(&["DBSIZE"]).is_error());
+
+    expect(&node, &["password", "set", "orders", "--file", &lab.secret("old", OLD)], 0, "Set");
+    assert!(!node.call(&["CFG", "STATUS"]).text().contains("password-ignored"));
+    assert!(Client::connect(replica.port).unwrap().call(&["DBSIZE"]).is_error());
 }

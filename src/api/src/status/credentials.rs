@@ -13,7 +13,13 @@ use super::{Finding, Kind, StatusInput};
 /// The leader gives a change to the instances at once, but each node sees that only with its next check of them.
 const CHECKED_MS: DurationMs = 30_000;
 
-/// Returns the problems of instances that are up.
+/// Whether the passwords of a group have changed so recently that this node may not have seen that on the instances.
+pub(super) fn are_new(sources: &StatusInput<'_>, group: &Group) -> bool {
+    let mut users = group.config.credentials.iter().flat_map(|credentials| credentials.users.values());
+    users.any(|user| sources.times.log.0.saturating_sub(user.since.0) < CHECKED_MS)
+}
+
+/// Returns the problems of a group's instances.
 pub(super) fn of_instances(
     sources: &StatusInput<'_>,
     group: &Group,
@@ -25,30 +31,29 @@ pub(super) fn of_instances(
         return found;
     }
     let name = &group.name;
-    let is_settled = |credentials: &&Credentials| {
-        credentials.users.values().all(|user| sources.times.log.0.saturating_sub(user.since.0) >= CHECKED_MS)
-    };
-    let credentials = group.config.credentials.as_deref().filter(is_settled);
-    for (address, sighting) in seen.iter().filter(|(_, sighting)| sighting.verdict == Verdict::Up) {
-        let Some(info) = &sighting.last_info else { continue };
-        match group.notes.runs.get(&info.run_id) {
+    let credentials = group.config.credentials.as_deref().filter(|_| !are_new(sources, group));
+    for (address, sighting) in seen {
+        let info = sighting.last_info.as_ref().filter(|_| sighting.verdict == Verdict::Up);
+        // A `run` that waits before it starts Redis reports under its last process.
+        let process = info.map(|info| &info.run_id).or_else(|| group.members.get(address)?.run_id.as_ref());
+        match process.and_then(|process| group.notes.runs.get(process)) {
             Some(RunState::NotReady(why)) => {
                 let text =
                     format!("of {name} has a cfgserver run that is not ready, so load balancers avoid it: {why}");
                 found.push((Kind::RunNotReady, *address, text));
             }
-            Some(RunState::Silent) => {
+            Some(RunState::Silent) if info.is_some() => {
                 let text = format!(
                     "of {name} has a cfgserver run that has lost the nodes, so it misses failovers and could not start again. Its log \
                      says why: check its --node, its login and its TLS options"
                 );
                 found.push((Kind::RunSilent, *address, text));
             }
-            Some(RunState::Working) | None => {}
+            Some(RunState::Working | RunState::Silent) | None => {}
         }
         let users = setups.get(address).and_then(|setup| setup.users.as_ref());
         if let Some(user) = credentials.zip(users).and_then(|(credentials, users)| credentials.first_differing(users))
-            && info.uptime_s * 1_000 >= CHECKED_MS
+            && info.is_some_and(|info| info.uptime_s * 1_000 >= CHECKED_MS)
         {
             let text = format!(
                 "of {name} does not have the passwords that were set for the user {user}. The leader keeps trying, and its log says \

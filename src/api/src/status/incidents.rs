@@ -65,6 +65,7 @@ impl<'a> Incident<'a> {
             let kind = match fault {
                 SetupFault::Refuses(ConnectionRefusal::MaxClients) if refuses_clients(seen.get(address)) => continue,
                 SetupFault::Refuses(_) => Kind::RefusesNodes,
+                SetupFault::IgnoredPassword { .. } if credentials::are_new(sources, group) => continue,
                 SetupFault::IgnoredPassword { .. } => Kind::PasswordIgnored,
                 _ => Kind::CannotRejoin,
             };

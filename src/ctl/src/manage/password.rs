@@ -45,9 +45,9 @@ struct Targets {
 pub struct SetOptions {
     #[command(flatten)]
     targets: Targets,
-    /// File containing the new password
-    #[arg(long, value_name = "FILE")]
-    file: PathBuf,
+    /// File containing the new password; not needed to change only the rules of a declared user
+    #[arg(long, value_name = "FILE", required_unless_present = "rules")]
+    file: Option<PathBuf>,
     /// The Redis user [default: the default user]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -81,8 +81,9 @@ pub struct DropOptions {
 pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let change = options.change.begin(operator, nodes);
     run_command(nodes, async {
-        let secret = Secret::read(&options.file, "--file")?;
-        let password = str::from_utf8(secret.bytes()).map_err(|_| refused("the password is not valid UTF-8"))?;
+        let secret = options.file.as_deref().map(|file| Secret::read(file, "--file")).transpose()?;
+        let password = secret.as_ref().map(Secret::bytes).unwrap_or_default();
+        let password = str::from_utf8(password).map_err(|_| refused("the password is not valid UTF-8"))?;
         let user = options.user.clone().unwrap_or_default();
         let origin = if options.if_changed { PasswordOrigin::Script } else { PasswordOrigin::Operator };
         let wish = NewPassword {
@@ -92,9 +93,10 @@ pub fn set(options: &SetOptions, operator: &Operator, nodes: &ClusterClient) -> 
             origin,
         };
         let report = send(change, &options.targets, PasswordAction::Set(wish)).await?;
-        let what = format!("the password of the user {}", user_or_default(&user));
+        let part = if secret.is_some() { "password" } else { "rules" };
+        let what = format!("the {part} of the user {}", user_or_default(&user));
         let code = show(change, &report, ["Set", "set"], &what);
-        if !report.rotating.is_empty() {
+        if secret.is_some() && !report.rotating.is_empty() {
             let targets: Vec<String> = options.targets.names.iter().map(shell::operand).collect();
             let targets = if options.targets.all { "--all".to_owned() } else { targets.join(" ") };
             let user = options.user.iter().map(|user| shell::option("--user", user) + " ").collect::<String>();

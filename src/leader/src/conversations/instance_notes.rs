@@ -70,7 +70,7 @@ pub async fn keep_instance_notes(context: &dyn LeaderContext, term: Term) {
     }
 }
 
-/// Returns the state of each `cfgserver run` that has reported for its present process.
+/// Returns the state of each `cfgserver run` that has reported for its present process, or waits to start the next one.
 fn run_states(context: &dyn LeaderContext, group: &Group, listening_since: Instant) -> BTreeMap<RunId, RunState> {
     let mut states = BTreeMap::new();
     if !group.is_supervised {
@@ -79,12 +79,14 @@ fn run_states(context: &dyn LeaderContext, group: &Group, listening_since: Insta
     let now = context.now();
     for (address, member) in &group.members {
         let Some(process) = &member.run_id else { continue };
-        let info = context.sightings().sighting(group.id, *address).and_then(|seen| seen.last_info);
+        let sighting = context.sightings().sighting(group.id, *address);
+        let is_down = sighting.as_ref().is_some_and(|seen| seen.verdict.is_down());
+        let info = sighting.and_then(|seen| seen.last_info);
         let uptime_ms = info.filter(|info| info.run_id == *process).map_or(0, |info| info.uptime_s * 1_000);
         let known = group.notes.runs.get(process);
         let report = context.run_reports().get(address).cloned();
         // An earlier report may be from the parent of the previous process.
-        let report = report.filter(|(at, _)| known.is_some() || now.since(*at) + 1_000 < uptime_ms);
+        let report = report.filter(|(at, _)| known.is_some() || is_down || now.since(*at) + 1_000 < uptime_ms);
         let state = match report.filter(|(at, _)| now.since(*at) < SILENT_MS) {
             Some((_, fault)) => Some(fault.map_or(RunState::Working, RunState::NotReady)),
             None if now.since(listening_since) >= SILENT_MS => known.map(|_| RunState::Silent),

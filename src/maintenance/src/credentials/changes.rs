@@ -41,9 +41,7 @@ pub fn set_password(
     let rules = wanted.rules.as_ref().map(|rules| rules.split_whitespace().collect::<Vec<_>>().join(" "));
     let rules = rules.or_else(|| known?.rules.clone());
     check_rules(name, rules.as_deref().unwrap_or_default())?;
-    if wanted.password.is_none() || wanted.password.len() > TEXT_BYTES_MAX {
-        return Err("the password is empty or too long".to_owned());
-    }
+    let new = new_password(wanted, known)?;
     let is_nodes_user = name == user_or_default(&owner.config.auth_user);
     let is_used_here = is_nodes_user
         || name == InstanceUsers::DEFAULT_USER
@@ -70,7 +68,6 @@ pub fn set_password(
         }
     }
 
-    let new = KnownPassword::new(&wanted.password);
     let (mut user, old) = match known {
         Some(known) => (known.clone(), replaced(owner, known, &new, &wanted.origin)?),
         None => {
@@ -104,6 +101,24 @@ pub fn set_password(
         user.forget_texts();
     }
     Ok((known != Some(&user)).then_some(user))
+}
+
+/// Returns the password that is to be current. A wish for rules alone keeps the present one.
+fn new_password(wanted: &NewPassword, known: Option<&ManagedUser>) -> Result<KnownPassword, String> {
+    if wanted.password.is_none() && wanted.rules.is_some() {
+        let current = known.map(|known| known.current.clone());
+        return current
+            .ok_or_else(|| format!("the user {} is not declared yet: pass its password with --file", wanted.user));
+    }
+    if wanted.password.is_none() || wanted.password.len() > TEXT_BYTES_MAX {
+        return Err("the password is empty or too long".to_owned());
+    }
+    // The file of `cfgserver run` is what its Redis starts with, so that password must be valid whatever it is.
+    let is_typed = matches!(wanted.origin, PasswordOrigin::Operator | PasswordOrigin::FleetFile);
+    if is_typed && wanted.password.contains('\n') {
+        return Err("the file of the password has several lines: leave only the new password in it".to_owned());
+    }
+    Ok(KnownPassword::new(&wanted.password))
 }
 
 fn check_rights(seen: &[(Address, AccessConfig)], is_declared: bool) -> Result<(), String> {

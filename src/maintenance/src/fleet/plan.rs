@@ -219,6 +219,22 @@ pub enum FleetPlanLine {
     },
 }
 
+impl FleetPlan {
+    /// Leaves out the lines about a group setting whose change has no effect.
+    pub fn omit_setting(&mut self, name: &str) {
+        self.changes.retain_mut(|line| match line {
+            FleetPlanLine::ChangeSetting { value, .. } | FleetPlanLine::ChangeGroups { value, .. } => {
+                value.name != name
+            }
+            FleetPlanLine::ChangeRedisCluster { values, .. } if !values.is_empty() => {
+                values.retain(|value| value.name != name);
+                !values.is_empty()
+            }
+            _ => true,
+        });
+    }
+}
+
 impl FleetPlanLine {
     /// Whether the line only changes a setting, which causes no disruption.
     pub fn is_setting(&self) -> bool {

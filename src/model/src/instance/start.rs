@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Address, DurationMs, Group, RunId, is_default};
 
 /// What the parent of an instance knows before Redis listens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct StartReport {
     /// The instance's host name, or its IP address.

@@ -144,3 +144,19 @@ fn status_names_a_run_that_has_fallen_silent() {
     pods.signal(1, "CONT");
     wait_until("the problem ends", FAILOVER, || !is_named());
 }
+
+#[test]
+fn status_says_why_a_run_does_not_start_its_redis() {
+    let Some(mut pods) = Pods::running(2) else { return };
+    command(&pods, &["password", "set", "shop", "--file", &pods.lab.secret("new", "new")]);
+    let replica = 1 - pods.primary().unwrap();
+    pods.stop(replica);
+    let unknown = pods.lab.secret("unknown", "never valid");
+    pods.start_with(replica, &["--auth-pass-file", &unknown], &[]);
+    let is_named = |pods: &Pods| run(pods, &["status"]).1.contains("knows no password of its group");
+    wait_until("status gives the reason", 2 * FAILOVER, || is_named(&pods));
+    pods.stop(replica);
+    pods.start(replica);
+    pods.wait_ready();
+    wait_until("the problem ends", FAILOVER, || !is_named(&pods));
+}

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cfgserver_maintenance::credentials::CredentialOwner;
 use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, RefusalCode, state_after};
 use cfgserver_model::access::PasswordHash;
-use cfgserver_model::settings::MASK;
+use cfgserver_model::settings::{AUTH_PASS, MASK};
 use cfgserver_model::text::{count, shell};
 use cfgserver_model::{GroupName, ManagedUser, ValueChange, user_or_default};
 use cfgserver_protocol::{DeclaredUser, FleetRequest, NewPassword, PasswordOrigin};
@@ -44,8 +44,11 @@ pub(in crate::conversations) async fn plan_credentials(
             Some(Ok(users)) if !users.is_empty() => {
                 for (name, user) in &users {
                     let known = owner.user(name);
-                    lines.entry(describe(name, known, user)).or_default().push(owner.name.clone());
-                    if user.is_rotating() && known.is_none_or(|known| known.current.hash != user.current.hash) {
+                    let has_new_password = known.is_none_or(|known| known.current.hash != user.current.hash);
+                    if has_new_password || known.is_some_and(|known| known.rules != user.rules) {
+                        lines.entry(describe(name, known, user)).or_default().push(owner.name.clone());
+                    }
+                    if user.is_rotating() && has_new_password {
                         rotating.push(&owner.name);
                     }
                 }
@@ -54,6 +57,9 @@ pub(in crate::conversations) async fn plan_credentials(
             Some(Err(why)) => refusals.push(format!("{}: {why}", owner.name)),
             _ => {}
         }
+    }
+    if only_catches_up(state, &owners) {
+        plan.omit_setting(AUTH_PASS.name);
     }
     for ((name, from, to), groups) in lines {
         plan.changes.push(FleetPlanLine::ChangeGroups { groups, value: ValueChange::new(&name, from, to) });
@@ -76,6 +82,23 @@ pub(in crate::conversations) async fn plan_credentials(
             FleetRefusal { code: RefusalCode::Invalid, place: Vec::new(), lines: refusals, option: String::new() };
         plan.refused.push(refusal);
     }
+}
+
+/// Whether `auth-pass` changes, but only to what a rotation has already made the current password.
+fn only_catches_up(state: &State, owners: &[CredentialOwner]) -> bool {
+    let mut has_change = false;
+    for owner in owners {
+        let Some(before) = CredentialOwner::named(state, owner.name.as_str()) else { continue };
+        if before.config.auth_pass == owner.config.auth_pass {
+            continue;
+        }
+        let in_file = PasswordHash::of(owner.config.auth_pass.as_bytes());
+        if before.user(&owner.config.auth_user).is_none_or(|user| user.current.hash != in_file) {
+            return false;
+        }
+        has_change = true;
+    }
+    has_change
 }
 
 /// Returns the changed users of one group or Redis Cluster. `before` is `None` for a new one.
