@@ -147,6 +147,7 @@ usersJob:
 
 metrics:
   # Adds redis_exporter to every Redis pod, on port 9121. The nodes always serve their own metrics.
+  # With auth.enabled, the container "metrics-password" gives it a changed password, and has the same resources and security context.
   enabled: false
   image:
     repository: oliver006/redis_exporter

@@ -144,6 +144,20 @@ imagePullPolicy: {{ . }}
 {{- if and $isChosen (include "cfgserver.hasUsers" .) (include "cfgserver.isAtLeast" (list . "0.9")) }}true{{ end }}
 {{- end }}
 
+{{/*
+Takes the root context. Empty unless a container gives the exporter a changed password. That needs redis_exporter 1.69, with the
+chart's login, and with plain HTTP on its usual port. A tag without a version counts as recent.
+*/}}
+{{- define "cfgserver.reloadsExporter" -}}
+{{- $metrics := .Values.metrics | default dict }}
+{{- $named := ($metrics.image).version | default ($metrics.image).tag | default "" }}
+{{- $isRecent := semverCompare ">=1.69" (regexFind "^[0-9]+\\.[0-9]+" (toString $named | trimPrefix "v") | default "1.69") }}
+{{- $options := keys ($metrics.extraArgs | default dict) }}
+{{- range $metrics.extraEnvVars }}{{ $options = append $options .name }}{{ end }}
+{{- $hasOwnAccess := regexMatch "(?i)redis.(addr|user|password)|listen.address|tls.server|basic.auth" (join " " $options) }}
+{{- if and $metrics.enabled .Values.auth.enabled $isRecent (not $hasOwnAccess) (include "cfgserver.isAtLeast" (list . "0.9")) }}true{{ end }}
+{{- end }}
+
 {{/* Takes the root context and a release. Empty unless the image has the options of that release. An unknown image counts as 0.8. */}}
 {{- define "cfgserver.isAtLeast" -}}
 {{- $root := first . }}

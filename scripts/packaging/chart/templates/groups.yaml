@@ -2,6 +2,8 @@
 {{- $auth := .Values.auth }}
 {{- $hasTls := (.Values.tls).existingSecret }}
 {{- $metrics := .Values.metrics | default dict }}
+{{- $reloadsExporter := include "cfgserver.reloadsExporter" . }}
+{{- $exporterScheme := empty $hasTls | ternary "redis" "rediss" }}
 {{- $taken := list "nodes" "nodes-pods" }}
 {{- $outsideGroups := (.Values.outside).groups | default dict }}
 {{- $unknown := $outsideGroups }}
@@ -35,8 +37,9 @@
 {{- end }}
 
 {{- $checksums := dict "checksum/config" (sha256sum $config) }}
-{{- /* Without the Job, only restarts end the old password. The exporter reads it only at its start. A generated password never changes. */}}
-{{- if and $auth.enabled $auth.redisPassword (not $auth.existingSecret) (or $metrics.enabled (not (include "cfgserver.setsPasswords" $))) }}
+{{- /* A new password restarts the pods only if one of their programs cannot take it otherwise. A generated password never changes. */}}
+{{- $needsRestart := or (not (include "cfgserver.isAtLeast" (list $ "0.9"))) (and $metrics.enabled (not $reloadsExporter)) }}
+{{- if and $auth.enabled $auth.redisPassword (not $auth.existingSecret) $needsRestart }}
   {{- $_ := set $checksums "checksum/password" (printf "%s %v" $pods $auth.redisPassword | sha256sum) }}
 {{- end }}
 
@@ -198,7 +201,7 @@ spec:
           image: {{ include "cfgserver.imageName" (list $metrics.image "oliver006/redis_exporter" "v1.80.1") }}
           imagePullPolicy: {{ ($metrics.image).pullPolicy | default "IfNotPresent" }}
           args:
-            - --redis.addr={{ if $hasTls }}rediss{{ else }}redis{{ end }}://localhost:6379
+            - --redis.addr={{ $exporterScheme }}://localhost:6379
             {{- if $hasTls }}
             # The certificate does not name localhost.
             - --skip-tls-verification
@@ -213,15 +216,40 @@ spec:
           {{- if $auth.enabled }}
             {{- $env = prepend $env (dict "name" "REDIS_PASSWORD" "valueFrom" (dict "secretKeyRef" (dict "name" $names.secret "key" "redis-password"))) }}
           {{- end }}
+          {{- /* The exporter starts with REDIS_PASSWORD. It reads the file only on a reload, and then prefers it. */}}
+          {{- if $reloadsExporter }}
+            {{- $env = append $env (dict "name" "REDIS_PASSWORD_FILE" "value" "/run/exporter/passwords.json") }}
+          {{- end }}
           env: {{ toJson $env }}
           ports: [{name: metrics, containerPort: 9121}]
           {{- include "cfgserver.container" $metrics | nindent 10 }}
+          {{- if $reloadsExporter }}
+          volumeMounts: [{name: metrics-login, mountPath: /run/exporter, readOnly: true}]
+        - name: metrics-password
+          {{- include "cfgserver.image" $ | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - {{ $.Files.Get "files/reload-exporter.sh" | toYaml | indent 12 | trim }}
+            - sh
+          args:
+            - /run/auth/redis-password
+            - /run/exporter/passwords.json
+            - {{ urlJoin (dict "scheme" $exporterScheme "userinfo" ($acl.user | default "" | urlquery) "host" "localhost:6379") | quote }}
+          {{- include "cfgserver.container" $metrics | nindent 10 }}
+          volumeMounts: [{name: metrics-auth, mountPath: /run/auth, readOnly: true}, {name: metrics-login, mountPath: /run/exporter}]
+          {{- end }}
         {{- end }}
         {{- with $redis.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         - {name: program, emptyDir: {}}
         - {name: config, configMap: {name: {{ $name }}}}
         {{- include "cfgserver.secretVolumes" (list $part (list "redis-password" (empty $hasRunUser | ternary "node-password" "run-password")) (not $auth.enabled)) | nindent 8 }}
+        {{- if $reloadsExporter }}
+        {{- /* Unlike "auth", it has no password for the nodes, and is readable in a pod without fsGroup. */}}
+        - {name: metrics-auth, secret: {secretName: {{ quote $names.secret }}, items: [{key: redis-password, path: redis-password}]}}
+        - {name: metrics-login, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
+        {{- end }}
         {{- with $acl.existingSecret }}
         - {name: acl, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}
