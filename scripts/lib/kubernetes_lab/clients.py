@@ -44,6 +44,9 @@ class Writer(threading.Thread):
         self.key, self.client, self.login, self.confirming = key, client, login, confirming
         self.acknowledged: list[tuple[int, float]] = []
         self.error = ""
+        self.refusals: list[str] = []
+        # Whether each write logs in on a new connection.
+        self.reconnects = False
         self.stopping = threading.Event()
         self.start()
 
@@ -56,6 +59,8 @@ class Writer(threading.Thread):
                     self.acknowledged.append((number, time.monotonic()))
             except (redis.RedisError, OSError) as error:
                 self.note(error)
+            if self.reconnects:
+                self.client.connection_pool.disconnect(inuse_connections=False)
 
     def write(self, number: int) -> bool:
         if not self.confirming:
@@ -67,6 +72,7 @@ class Writer(threading.Thread):
     def note(self, error: Exception) -> None:
         self.error = repr(error)
         if self.login and isinstance(error, redis.AuthenticationError):
+            self.refusals.append(f"{self.key}: {error}")
             self.login.try_other()
 
     def check_writes_since(self, since: float) -> None:
@@ -89,3 +95,13 @@ class Writer(threading.Thread):
         for write in lost:
             self.acknowledged.remove(write)
         return [at for _, at in lost]
+
+
+class Visitor(Writer):
+    """Only logs in, again and again, so it can also visit a replica."""
+
+    def write(self, number: int) -> bool:
+        try:
+            return self.client.echo(number) is not None
+        finally:
+            self.client.connection_pool.disconnect()

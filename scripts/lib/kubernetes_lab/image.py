@@ -13,7 +13,7 @@ import tarfile
 from pathlib import Path
 
 # What the chart, the manual's steps and `kubectl cp` need.
-COMMANDS = ["cat", "cp", "mkdir", "mv", "od", "rm", "sed", "sh", "sha256sum", "sleep", "stat", "tar", "test", "timeout", "tr"]
+COMMANDS = ["cat", "cp", "mkdir", "mv", "nc", "od", "rm", "sed", "sh", "sha256sum", "sleep", "stat", "tar", "test", "timeout", "tr"]
 # Like the entrypoints of the official images, it appends arguments.
 ENTRYPOINT = '#!/usr/bin/sh\nexec "$@" --slowlog-max-len 77\n'
 
@@ -41,7 +41,7 @@ def pack(root: Path) -> Path:
 def pack_base(folder: Path, cfgserver: Path, valkey: Path) -> Path:
     root = folder / "base"
     install(root, cfgserver, "usr/bin/cfgserver")
-    for name in ["redis-server", "redis-cli"]:
+    for name in ["bash", "redis-server", "redis-cli"]:
         install(root, Path(shutil.which(name) or ""), f"usr/bin/{name}")
     install(root, valkey, "opt/valkey/bin/valkey-server")
     install(root, folder / "tools/debian/bin/busybox", "usr/bin/busybox")
@@ -74,14 +74,18 @@ def main(folder: Path, cfgserver: Path, valkey: Path, previous_version: str, pre
         install(folder / "older", previous, "usr/bin/cfgserver")
         layers.append(pack(folder / "older"))
     alpine = pack_without_glibc(folder)
-    digests = {layer: f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}" for layer in [*layers, alpine]}
+    exporter = shutil.which("redis_exporter")
+    install(folder / "exporter", Path(exporter or Path(__file__).with_name("exporter")), "redis_exporter")
+    metrics = pack(folder / "exporter")
+    digests = {layer: f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}" for layer in [*layers, alpine, metrics]}
     last_stage = (Path(__file__).parents[2] / "packaging/Containerfile").read_text().rpartition("\nFROM ")[2]
     variables = ["PATH=/usr/bin:/opt/valkey/bin", *re.findall(r"\bCFGSERVER_\w+=\S+", last_stage)]
     version = subprocess.check_output([cfgserver, "--version"], text=True).split()[1]
     files: dict[str, object] = {}
     manifest = []
     images = [(f"cfgserver:{version}", ["cfgserver"], layers[:1]), (f"cfgserver:{previous_version}", ["cfgserver"], layers),
-              ("redis:1", [], layers[:1]), ("redis:alpine", [], [alpine]), ("pause:1", ["sleep", "inf"], layers[:1])]
+              ("redis:1", [], layers[:1]), ("redis:alpine", [], [alpine]), ("pause:1", ["sleep", "inf"], layers[:1]),
+              ("exporter:latest", ["/redis_exporter"], [metrics] if exporter else [layers[0], metrics])]
     for tag, entrypoint, own in images:
         name = tag.replace(":", "-") + ".json"
         rootfs = {"type": "layers", "diff_ids": [digests[layer] for layer in own]}

@@ -6,18 +6,20 @@ import json
 import os
 import signal
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import redis
 
-from clients import TIMEOUTS, Login, Writer
+from clients import TIMEOUTS, Login, Visitor, Writer
 from cluster import DOMAIN, HOST, Failure, expect, run, wait_for, write
 
 # scripts/lib/chart copies this package beside the packaged chart.
 FOLDER = Path(__file__).parents[1]
 REDIS_IMAGE = "lab.test/redis:1"
+METRICS = {"enabled": True, "image": {"repository": "lab.test/exporter", "tag": "latest"}}
 INSTALL_S, PAUSE_S, DOWN_AFTER_S = 30, 0.5, 5
 # Writes that were acknowledged this long before a crash have been replicated.
 REPLICATED_S = 0.2
@@ -103,6 +105,11 @@ class Release:
         client = redis.Sentinel(nodes, sentinel_kwargs=to_nodes, **self.options(login)).master_for(group)
         self.writers.append(Writer(f"{group} by Sentinel as {user}", client, login, self.confirming))
 
+    def visit(self, pod: str, password: str) -> Visitor:
+        login = Login(self.redis_user, password)
+        host = f"{pod}.{pod.rpartition('-')[0]}-pods.{DOMAIN}"
+        return Visitor(pod, redis.Redis(host, **self.options(login)), login)
+
     def wait_for_writes(self) -> None:
         since = time.monotonic()
         wait_for("writes", lambda: [writer.check_writes_since(since) for writer in self.writers])
@@ -135,6 +142,16 @@ class Release:
     def primary(self, group: str) -> str:
         instances = json.loads(self.cfgserver("status", group, "--json", codes=(0, 2)))["instances"]
         return next(instance["host-name"] for instance in instances if instance["is-primary"]).split(".")[0]
+
+    def leader(self) -> str:
+        """Returns the leader's pod, unless that node has joined later."""
+        leader = json.loads(self.cfgserver("status", "--json", codes=(0, 2))).get("leader")
+        if not leader:
+            raise Failure("the nodes have no leader")
+        return f"{self.name}-nodes-{leader - 1}"
+
+    def drop_old_password(self) -> str:
+        return self.cfgserver("password", "drop-old", "--all")
 
     # --- steps ---
 
@@ -175,10 +192,37 @@ class Release:
         pod = self.primary(group)
         processes = processes_of(pod)
         self.crashed_at = time.monotonic()
-        for process in processes:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(int(process.name), signal.SIGKILL)
+        kill(processes)
         run("kubectl", "delete", "pod", pod, "--grace-period=1")
+
+
+def kill(processes: list[Path]) -> None:
+    expect("whether there is a process to kill", bool(processes), True)
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(process.name), signal.SIGKILL)
+
+
+@contextlib.contextmanager
+def dead(pod: str) -> Iterator[None]:
+    """Kills a pod, and leaves its successor without a host meanwhile."""
+    run("kubectl", "cordon", "lab")
+    try:
+        kill(processes_of(pod))
+        run("kubectl", "delete", "pod", pod, "--grace-period=1")
+        yield
+    finally:
+        run("kubectl", "uncordon", "lab")
+
+
+def check_exporter(pod: str) -> None:
+    """Checks that the exporter of a pod can log in."""
+    try:
+        with urllib.request.urlopen(f"http://{get('pod', pod)['status'].get('podIP')}:9121/metrics", timeout=5) as reply:
+            lines = reply.read().decode().splitlines()
+    except OSError as error:
+        raise Failure(f"the exporter of {pod}: {error}") from None
+    expect(f"the exporter of {pod}", [line for line in lines if line.startswith("redis_up ")], ["redis_up 1"])
 
 
 @contextlib.contextmanager
@@ -196,7 +240,8 @@ def processes_of(pod: str) -> list[Path]:
 
 
 def is_in_pod(process: Path, pod: str) -> bool:
-    """Whether it is `cfgserver run` in this pod, with which the other processes of its container die."""
+    """Whether it is `cfgserver run` or the node in this pod, with which the other processes of its container die."""
     with contextlib.suppress(OSError):
-        return f"--name={pod}.".encode() in (process / "cmdline").read_bytes()
+        words = (process / "cmdline").read_bytes()
+        return f"--name={pod}.".encode() in words or f"/nodes/{pod}.toml".encode() in words
     return False

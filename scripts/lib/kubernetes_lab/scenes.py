@@ -9,7 +9,23 @@ import redis
 
 from clients import Login, Writer
 from cluster import DOMAIN, HOST, Failure, expect, run, wait_for
-from release import DOWN_AFTER_S, FOLDER, PAUSE_S, REDIS_IMAGE, Release, check_jobs, get, packaged_chart, partitioned, report
+from release import (
+    DOWN_AFTER_S,
+    FOLDER,
+    METRICS,
+    PAUSE_S,
+    REDIS_IMAGE,
+    Release,
+    check_exporter,
+    check_jobs,
+    dead,
+    get,
+    kill,
+    packaged_chart,
+    partitioned,
+    processes_of,
+    report,
+)
 
 NEW_KEY = ["openssl", "req", "-x509", "-days", "365", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
@@ -237,8 +253,8 @@ def scene_upgrade() -> None:
 
 
 def scene_password() -> None:
-    """New passwords for the nodes, the applications and Redis."""
-    release = Release.with_writers("password")
+    """New passwords for the nodes, the applications and Redis, with crashes during the rotation."""
+    release = Release.with_writers("password", {"metrics": METRICS})
     before, old = processes(), release.secret()
     with release.step("an upgrade with generated passwords restarts nothing", PAUSE_S):
         release.upgrade()
@@ -252,20 +268,99 @@ def scene_password() -> None:
             wait_for("the changed file", lambda: expect(pod, run("kubectl", "exec", pod, "--", "cat", "/run/auth/node-password"), "new-for-nodes"))
         release.nodes("ACL", "SETUSER", "default", f"<{old['node-password']}")
     expect("the containers", processes(), before)
-    logins = [writer.login for writer in release.writers if writer.login]
+    rotate_with_crashes(release)
+
+
+def wait_for_exporters(pods: list[str], count: int) -> None:
+    """Waits until each exporter has been given this many passwords."""
+    def check(pod: str) -> None:
+        log = run("kubectl", "logs", pod, "--container=metrics-password")
+        expect(f"the passwords that the exporter of {pod} has got", log.count("has the current password"), count)
+
+    wait_for("the exporters", lambda: [check(pod) for pod in pods])
+
+
+def move_clients(clients: list[Writer], password: str) -> None:
+    for client in clients:
+        if client.login:
+            client.login.passwords = [password]
+
+
+def expect_only(password: str, dropped: str, release: Release, pods: list[str]) -> None:
+    for pod in pods:
+        expect(f"the new password on {pod}", release.instance(pod, "AUTH", password), "OK")
+        expect(f"whether {pod} takes the old password", release.instance(pod, "AUTH", dropped, codes=(0, 1)) == "OK", False)
+        check_exporter(pod)
+
+
+def report_logins(release: Release, clients: list[Writer], since: float) -> None:
+    logins = sum(at > since for client in clients for _, at in client.acknowledged)
+    refusals = [refusal for client in clients for refusal in client.refusals]
+    report(f"{release.name}: logins", f"{logins} accepted, {len(refusals)} refused {sorted(set(refusals)) or ''}".strip(), not refusals)
+
+
+def rotate_with_crashes(release: Release) -> None:
+    """Rotates the password of Redis. Each client knows one password, and logs in for every request."""
+    old, new = release.secret()["redis-password"], "new-for-redis"
+    pods = [f"{release.name}-main-{ordinal}" for ordinal in range(3)]
+    wait_for_exporters(pods, 1)
+    before, began = processes(), time.monotonic()
+    for writer in release.writers:
+        writer.reconnects = True
+    visitors = [release.visit(pod, old) for pod in pods]
     with release.step("a new password for Redis", PAUSE_S):
-        for login in logins:
-            login.passwords.append("new-for-redis")
-        release.upgrade("--set=auth.redisPassword=new-for-redis")
+        release.upgrade(f"--set=auth.redisPassword={new}")
         wait_for("the new password on the instances", check_jobs)
-        for pod in [pod for pod in before if "-main-" in pod]:
-            wait_for("the changed file", lambda: expect(pod, run("kubectl", "exec", pod, "--", "cat", "/run/auth/redis-password"), "new-for-redis"))
-        drop = ["cfgserver", "password", "drop-old", "--all", "--force", "--node-password-file=/run/auth/node-password"]
-        run("kubectl", "exec", "password-nodes-0", "--", *drop)
+        visitors += [release.visit(pod, new) for pod in pods]
+        move_clients(release.writers[:1], new)
+        wait_for_exporters(pods, 2)
     expect("the containers", processes(), before)
-    for pod in [f"password-main-{ordinal}" for ordinal in range(3)]:
-        expect(f"the new password on {pod}", release.instance(pod, "AUTH", "new-for-redis"), "OK")
-        expect(f"whether {pod} takes the old password", release.instance(pod, "AUTH", old["redis-password"], codes=(0, 1)) == "OK", False)
+
+    crashed = release.primary("main")
+    with release.step("the primary is killed between the commands", DOWN_AFTER_S + 1, is_crash=True):
+        release.kill_primary("main")
+    since = time.monotonic()
+    wait_for("both passwords on all instances", lambda: [visitor.check_writes_since(since) for visitor in visitors])
+    replica = next(pod for pod in pods if pod not in (crashed, release.primary("main")))
+    leader = release.leader()
+    # A Sentinel client asks the nodes for each connection, so it may have to wait for another node.
+    with release.step("a replica is dead, the leader is killed, and the old password is dropped", DOWN_AFTER_S), dead(replica):
+        kill(processes_of(leader))
+        move_clients([*release.writers, *visitors], new)
+        release.wait_for_writes()
+        wait_for("the second command", release.drop_old_password, 60)
+        expect_only(new, old, release, [pod for pod in pods if pod != replica])
+    since = time.monotonic()
+    wait_for("logins on all instances", lambda: [visitor.check_writes_since(since) for visitor in visitors])
+    expect_only(new, old, release, pods)
+    after = processes()
+    expect("the pods that have restarted", {pod for pod in after if after[pod] != before[pod]}, {crashed, replica, leader})
+    report_logins(release, [*release.writers, *visitors], began)
+
+
+def scene_existing() -> None:
+    """A new password for Redis restarts no pod of a release that uses the nodes of another."""
+    release = Release.with_writers("existing")
+    # The exporter's password file must escape both characters.
+    old, new = "old-for-guest", 'new-"for\\guest'
+    auth = {"redisPassword": old, "nodePassword": release.secret()["node-password"]}
+    guest = Release("guest", {"auth": auth, "nodes": {"existing": [f"existing-nodes.{DOMAIN}"]}, "groups": [{"name": "own"}], "metrics": METRICS})
+    pods = [f"guest-own-{ordinal}" for ordinal in range(3)]
+    writer = guest.write_to("own by Service", f"guest-own.{DOMAIN}")
+    writer.reconnects = True
+    release.writers.append(writer)
+    release.settle()
+    wait_for_exporters(pods, 1)
+    before, began = processes(), time.monotonic()
+    with release.step("a new password for the other release's Redis", PAUSE_S):
+        guest.upgrade("--set-json", f"auth.redisPassword={json.dumps(new)}")
+        wait_for_exporters(pods, 2)
+        move_clients([writer], new)
+        release.wait_for_writes()
+        release.drop_old_password()
+    expect_only(new, old, guest, pods)
+    expect("the containers", processes(), before)
+    report_logins(release, [writer], began)
 
 
 def scene_lost_secret() -> None:
