@@ -22,7 +22,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::net::TlsPolicy;
 use cfgserver_io::tasks::Tasks;
@@ -51,8 +50,8 @@ pub struct Keeper {
     /// The assignment from the nodes; `None` until the first one arrives.
     desired: watch::Sender<Option<Arc<KeeperAssignment>>>,
     groups: Mutex<GroupRegistry>,
-    /// Cache of replica credentials that an instance of their group has accepted.
-    accepted: Mutex<BTreeSet<(GroupName, Option<Vec<Bytes>>)>>,
+    /// The credentials that an instance of their group has accepted, and none has rejected since.
+    accepted: Mutex<BTreeSet<admission::GroupLogin>>,
     /// The group of each replica that this keeper has admitted.
     served: Mutex<BTreeMap<Address, GroupName>>,
     /// Previously admitted replicas that now get refused, with the time of their last attempt and

@@ -1,6 +1,7 @@
 //! A keeper between two regions of real instances. Each address of the loopback network stands for a host.
 
 mod joined;
+mod passwords;
 mod primary;
 
 use std::path::{Path, PathBuf};

@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cfgserver_io::lock;
+use cfgserver_model::replies::{is_access_error, is_maxclients_error};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, DurationMs, HostPort, Role};
+use cfgserver_model::{Address, DurationMs, GroupName, HostPort, Role};
 use cfgserver_redis::{InstanceTarget, Link, LinkError, request};
 use futures_util::{StreamExt, stream};
 
@@ -24,9 +26,14 @@ const FULL_RESYNC_INTERVAL_MS: DurationMs = 30_000;
 /// by an older release.
 const UNLOADABLE_MS: DurationMs = 600_000;
 const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the instances get to revoke credentials that they have accepted before. A relay gives up on a keeper after three seconds.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of instances queried to identify a replica.
 const CANDIDATES_MAX: usize = 256;
 const CONCURRENT_QUERIES: usize = 32;
+
+/// A group, and the AUTH request of one of its replicas or relays, if that has sent one.
+pub(super) type GroupLogin = (GroupName, Option<Vec<Bytes>>);
 
 impl Keeper {
     /// Whether a full resync of this replica may begin now; if so, records it. A replica that
@@ -105,16 +112,34 @@ impl Keeper {
 
     /// Verifies the replica's credentials against an instance of the group. Any client that can
     /// authenticate there may receive the data.
+    ///
+    /// Credentials that were accepted before are checked again, or a dropped password would stay valid here. They pass unless an
+    /// instance rejects them, because the keeper's history is needed most when the instances are gone.
     pub(super) async fn check_credentials(
         &self,
         kept: &Arc<HostedGroup>,
         replica: &ReplicaHandshake,
     ) -> Result<(), String> {
-        let login = replica.auth_request.clone();
-        let key = (kept.name.clone(), login.clone());
+        let key = (kept.name.clone(), replica.auth_request.clone());
+        let was_accepted = lock(&self.accepted).contains(&key);
+        if !was_accepted {
+            return self.try_login(kept, &key).await;
+        }
+        let result = tokio::time::timeout(RECHECK_TIMEOUT, self.try_login(kept, &key)).await;
         if lock(&self.accepted).contains(&key) {
             return Ok(());
         }
+        result.unwrap_or_else(|_| Err("the password is no longer valid".to_owned()))
+    }
+
+    /// Logs in to the group's instances in turn, and records in `accepted` what they say of the credentials.
+    async fn try_login(&self, kept: &HostedGroup, key: &GroupLogin) -> Result<(), String> {
+        let (_, login) = key;
+        let forget_if_rejected = |error: &str| {
+            if is_access_error(error) && !is_maxclients_error(error) {
+                lock(&self.accepted).remove(key);
+            }
+        };
         let group = kept.desired.borrow().clone();
         let mut why = "no instance of the group can check the password".to_owned();
         for source in group.sources {
@@ -125,11 +150,17 @@ impl Keeper {
             };
             match link.call(&[request(["PING"])], AUTH_TIMEOUT).await.as_deref() {
                 Ok([Reply::Simple(_)]) => {
-                    lock(&self.accepted).insert(key);
+                    lock(&self.accepted).insert(key.clone());
                     return Ok(());
                 }
-                Ok([Reply::Error(text)]) => why = format!("{source}: {text}"),
+                Ok([Reply::Error(text)]) => {
+                    forget_if_rejected(text);
+                    why = format!("{source}: {text}");
+                }
                 Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => {
+                    if let LinkError::Auth(text) = error {
+                        forget_if_rejected(text);
+                    }
                     return Err(format!("{source} refuses masterauth: {error}"));
                 }
                 _ => {}

@@ -7,6 +7,7 @@ mod caches;
 mod commands;
 mod deletions;
 mod libraries;
+mod passwords;
 mod regions;
 mod restarts;
 mod stream_ids;
