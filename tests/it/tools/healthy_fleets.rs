@@ -10,6 +10,7 @@ use cfgserver_test_support::{Cluster, Group, Lab, Redis, SOON, holds_for, releas
 /// Longer than the nodes need to read every instance twice.
 const CALM: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_LINES: usize = 5;
 
 const EMPTY_MODULE: &str = r#"int RedisModule_OnLoad(void **context) {
     void (*name)(void *, const char *, int, int);
@@ -75,13 +76,32 @@ fn fleets(lab: &Lab) -> Vec<Group> {
 
 fn is_ok_everywhere(cluster: &Cluster) -> bool {
     thread::sleep(POLL_INTERVAL);
-    cluster.nodes.iter().all(|node| {
+    let mut is_ok = true;
+    for node in &cluster.nodes {
         let (code, text) = node.run(&["status"]);
         for problem in text.lines().filter(|line| line.starts_with('!')) {
-            eprintln!("{problem}");
+            eprintln!("node {}: {problem}", node.port);
         }
-        code == 0
-    })
+        is_ok &= code == 0;
+    }
+    is_ok
+}
+
+/// Prints what tells a stalled instance or machine from a fault of a node's probe.
+fn show_instances(groups: &[Group]) {
+    for resource in ["cpu", "memory", "io"] {
+        let pressure = fs::read_to_string(format!("/proc/pressure/{resource}")).unwrap_or_default();
+        eprintln!("---- pressure on {resource}\n{pressure}");
+    }
+    for group in groups {
+        for redis in &group.members {
+            let slow = redis.try_call(&["SLOWLOG", "GET", "2"]);
+            eprintln!("---- {} of {}, slow commands: {slow:?}", redis.port, group.name);
+            let log = fs::read_to_string(redis.folder().join("log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!("{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
+        }
+    }
 }
 
 #[test]
@@ -101,7 +121,13 @@ fn unusual_healthy_fleets_are_ok_on_every_node() {
     wait_until("all fleets are OK", 2 * SOON, || is_ok_everywhere(&cluster));
     assert!(groups[0].members[1].call(&["CLIENT", "PAUSE", "2000", "WRITE"]).is_ok());
     write(&groups[0].members[0], 500);
-    holds_for("all fleets stay OK", CALM, || is_ok_everywhere(&cluster));
+    holds_for("all fleets stay OK", CALM, || {
+        let is_ok = is_ok_everywhere(&cluster);
+        if !is_ok {
+            show_instances(&groups);
+        }
+        is_ok
+    });
 
     fs::remove_dir(&file).unwrap();
     fs::rename(file.with_extension("kept"), &file).unwrap();
