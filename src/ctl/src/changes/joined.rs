@@ -187,7 +187,7 @@ impl PendingKeysTracker {
 /// Whether `--fill` has nothing left to wait for. The last copies of an initial sync are confirmed after its end. Held keys
 /// need an operator, and clients that write in both regions can keep other keys unsettled indefinitely.
 fn is_fill_over(row: &JoinedRow, unsettled: &mut PendingKeysTracker, now: Instant) -> bool {
-    let pending = row.report.unsettled.saturating_sub(row.report.held);
+    let pending = row.report.unsettled.saturating_sub(row.report.held) + row.report.turned;
     is_filled(row) && (pending == 0 || unsettled.has_stalled(pending, now))
 }
 
