@@ -43,6 +43,7 @@ mod safety;
 mod scripts;
 mod secrets;
 mod service_manager;
+mod shared_file;
 mod slow_restart;
 mod stress;
 mod tls;

@@ -18,7 +18,7 @@ Examples:
   cfgserver backup --node 10.1.0.11:26379 --output cluster.backup
   cfgserver backup --key-file backup.key > cluster.backup    # encrypted
   cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
-  cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more nodes with --join
+  cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more with cfgserver node add
 
 To generate a key: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
 

@@ -5,13 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::{HostPort, NodeId};
 use cfgserver_node::{BootstrapMode, Limits, LostWritesFolder, ServeConfig};
 use cfgserver_raft::peers::RoundTrip;
+use cfgserver_raft::storage::RocksStore;
 
-use crate::own_entry::{Candidates, Lookup, OwnEntry};
+use crate::own_entry::{Lookup, OwnEntry};
 use crate::tls::{self, check_port};
 use crate::{BoundedInt, Layer, Peers, YesNo};
 
@@ -20,56 +21,73 @@ const DATA_DIR: &str = "./cfgserver-data";
 /// Default limit for the total size of all lost-writes files.
 const LOST_WRITES_BYTES: u64 = 1 << 30;
 
-/// A validated configuration of a node whose id may still depend on its data or on the network.
+/// A validated configuration of a node whose id and address still depend on its data or on the network.
 #[derive(Debug)]
 pub struct ConfigDraft {
-    /// While there are candidates, this has the id and the address of the first.
+    /// Its `node_id` and `advertise` are placeholders.
     pub(crate) config: ServeConfig,
-    pub(crate) candidates: Option<Candidates>,
+    // The options that identify the node, as they were given.
+    pub(crate) node_id: Option<NodeId>,
+    pub(crate) advertise: Option<HostPort>,
+    pub(crate) peers: Option<Peers>,
 }
 
 impl ConfigDraft {
-    /// Returns the configuration of the candidate `id`.
-    pub(crate) fn with_id(mut self, id: NodeId) -> anyhow::Result<ServeConfig> {
-        self.config.node_id = id;
-        self.config.advertise = advertise(id, self.config.listen, None, &self.config.bootstrap)?;
-        Ok(self.config)
+    /// Returns the id that the options give a node without data.
+    pub(crate) fn own_entry(&self) -> anyhow::Result<OwnEntry> {
+        match (self.node_id, &self.peers) {
+            (Some(id), _) => Ok(OwnEntry::Known(id)),
+            (None, Some(peers)) if !peers.has_ids => {
+                OwnEntry::of_this_host(peers, self.config.listen, self.advertise.as_ref())
+            }
+            (None, _) => Ok(OwnEntry::Known(1)),
+        }
     }
 
-    /// Returns the configuration, if the network shows the node's id right now.
-    pub(crate) fn resolve(self) -> anyhow::Result<ServeConfig> {
-        let Some(candidates) = &self.candidates else {
-            return Ok(self.config);
+    /// Returns the configuration of a node without data, which must fit its `peers` or `join`.
+    pub(crate) fn of_new_node(&self, node_id: NodeId) -> anyhow::Result<ServeConfig> {
+        if let Some(peers) = &self.peers {
+            ensure!(peers.addresses.contains_key(&node_id), "node-id {node_id} is not among the peers ({peers})");
+        }
+        let advertise = advertise(node_id, self.config.listen, self.advertise.clone(), &self.config.bootstrap)?;
+        Ok(ServeConfig { node_id, advertise, ..self.config.clone() })
+    }
+
+    /// Returns the configuration of a node without data, if the network shows its id right now.
+    pub(crate) fn resolve(&self) -> anyhow::Result<ServeConfig> {
+        let candidates = match self.own_entry()? {
+            OwnEntry::Known(id) => return self.of_new_node(id),
+            OwnEntry::OneOf(candidates) => candidates,
         };
         match candidates.look_up() {
-            Lookup::Found(id) => self.with_id(id),
+            Lookup::Found(id) => self.of_new_node(id),
             Lookup::NoNetwork(_) | Lookup::UnknownName | Lookup::Missing | Lookup::Ambiguous => {
                 bail!("{}", candidates.mismatch)
             }
         }
     }
+
+    /// Whether a data directory exists. A running node locks it, so this does not look inside.
+    pub(crate) fn has_data_directory(&self) -> bool {
+        RocksStore::exists(&self.config.data_dir).unwrap_or(false)
+    }
 }
 
 /// Validates the merged settings. Reads only secret and certificate files.
 pub(super) fn draft_of(layer: Layer) -> anyhow::Result<ConfigDraft> {
-    let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
-    let entry = match (layer.node_id, &layer.peers) {
-        (Some(id), _) => OwnEntry::Known(id.get()),
-        (None, Some(peers)) if !peers.has_ids => {
-            let system = rustix::system::uname();
-            OwnEntry::find(peers, listen, layer.advertise.as_ref(), &system.nodename().to_string_lossy())?
-        }
-        (None, _) => OwnEntry::Known(1),
+    let draft = ConfigDraft {
+        node_id: layer.node_id.map(BoundedInt::get),
+        advertise: layer.advertise.clone(),
+        peers: layer.peers.clone(),
+        config: build(layer)?,
     };
-    let (node_id, candidates) = match entry {
-        OwnEntry::Known(id) => (id, None),
-        OwnEntry::OneOf(candidates) => {
-            let first = candidates.entries.keys().next().with_context(|| candidates.mismatch.clone())?;
-            (*first, Some(candidates))
-        }
-    };
-    let config = build(layer, node_id, listen)?;
-    Ok(ConfigDraft { config, candidates })
+    // Refuse the options of a new node before its data directory is created.
+    if !draft.has_data_directory()
+        && let OwnEntry::Known(id) = draft.own_entry()?
+    {
+        draft.of_new_node(id)?;
+    }
+    Ok(draft)
 }
 
 #[cfg(test)]
@@ -77,13 +95,15 @@ pub(super) fn config_of(layer: Layer) -> anyhow::Result<ServeConfig> {
     draft_of(layer)?.resolve()
 }
 
-fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Result<ServeConfig> {
+fn build(mut layer: Layer) -> anyhow::Result<ServeConfig> {
+    let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
+    ensure!(listen.port() != 0, "listen needs a port other than 0");
     let limits = limits(&layer)?;
     check_port(("proxy-listen", layer.proxy_listen), ("listen", Some(listen)))?;
     if layer.proxy_allow.is_some() && layer.proxy_listen.is_none() {
         bail!("proxy-allow restricts proxy-listen, which is not set");
     }
-    let founding = founding(node_id, layer.peers.take(), layer.join.take())?;
+    let founding = founding(layer.peers.take(), layer.join.take())?;
     let (tls, remarks) = tls::take(&mut layer, &founding)?;
     check_port(("tls-listen", tls.listen), ("listen", Some(listen)))?;
     check_port(("tls-listen", tls.listen), ("proxy-listen", layer.proxy_listen))?;
@@ -95,7 +115,8 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
     if layer.outside_address.is_some() && layer.outside_listen.is_none() {
         bail!("outside-address is where clients reach outside-listen, which is not set");
     }
-    let advertise = advertise(node_id, listen, layer.advertise, &founding)?;
+    check_connectable(layer.advertise.as_ref(), &founding)?;
+    let advertise = layer.advertise.unwrap_or_else(|| listen_address(listen));
     let read = |file: &Option<PathBuf>, option| file.as_deref().map(|path| Secret::read(path, option)).transpose();
     let secret = read(&layer.cluster_secret_file, "cluster-secret-file")?;
     read(&layer.default_password_file, "default-password-file")?;
@@ -110,7 +131,7 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
     let data_dir = layer.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR));
     let lost_writes_bytes = layer.lost_writes_bytes.map_or(LOST_WRITES_BYTES, BoundedInt::get);
     Ok(ServeConfig {
-        node_id,
+        node_id: layer.node_id.map_or(1, BoundedInt::get),
         listen,
         proxy_listen: layer.proxy_listen,
         proxy_allow: layer.proxy_allow,
@@ -149,19 +170,31 @@ fn build(mut layer: Layer, node_id: NodeId, listen: SocketAddr) -> anyhow::Resul
     })
 }
 
-fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> anyhow::Result<BootstrapMode> {
+fn founding(peers: Option<Peers>, join: Option<HostPort>) -> anyhow::Result<BootstrapMode> {
     match (peers, join) {
         (None, None) => Ok(BootstrapMode::SingleNode),
         (None, Some(seed)) => Ok(BootstrapMode::Join(seed)),
+        (Some(peers), None) => Ok(BootstrapMode::Peers(peers.addresses)),
         (Some(_), Some(_)) => {
             bail!("peers and join are mutually exclusive: peers bootstraps a cluster, join waits to be added to one")
         }
-        (Some(peers), None) if peers.addresses.contains_key(&node_id) => Ok(BootstrapMode::Peers(peers.addresses)),
-        (Some(peers), None) => bail!("node-id {node_id} is not among the peers ({peers})"),
     }
 }
 
-/// Returns the address advertised to peers and clients: the `advertise` setting, this node's entry
+fn check_connectable(advertise: Option<&HostPort>, founding: &BootstrapMode) -> anyhow::Result<()> {
+    let addresses: Vec<&HostPort> = match founding {
+        BootstrapMode::Peers(peers) => peers.values().collect(),
+        BootstrapMode::Join(seed) => vec![seed],
+        BootstrapMode::SingleNode => Vec::new(),
+    };
+    let is_unspecified = |address: &&HostPort| address.ip().is_some_and(|ip| ip.is_unspecified());
+    if let Some(address) = addresses.into_iter().chain(advertise).find(is_unspecified) {
+        bail!("{address} is not an address that other nodes can connect to");
+    }
+    Ok(())
+}
+
+/// Returns the address that a node without data advertises to peers and clients: the `advertise` setting, this node's entry
 /// in `peers`, or the `listen` address.
 fn advertise(
     node_id: NodeId,
@@ -169,16 +202,6 @@ fn advertise(
     setting: Option<HostPort>,
     founding: &BootstrapMode,
 ) -> anyhow::Result<HostPort> {
-    ensure!(listen.port() != 0, "listen needs a port other than 0");
-    let addresses = match founding {
-        BootstrapMode::Peers(peers) => Vec::from_iter(peers.values().chain(&setting)),
-        BootstrapMode::Join(seed) => Vec::from_iter(std::iter::once(seed).chain(&setting)),
-        BootstrapMode::SingleNode => Vec::from_iter(&setting),
-    };
-    let is_unspecified = |address: &&HostPort| address.ip().is_some_and(|ip| ip.is_unspecified());
-    if let Some(address) = addresses.into_iter().find(is_unspecified) {
-        bail!("{address} is not an address that other nodes can connect to");
-    }
     match founding {
         BootstrapMode::Peers(peers) => {
             let own = &peers[&node_id];
@@ -204,19 +227,24 @@ fn advertise(
             }
             Ok(own)
         }
-        BootstrapMode::SingleNode => Ok(setting.unwrap_or_else(|| alone(listen))),
+        BootstrapMode::SingleNode => Ok(setting.unwrap_or_else(|| listen_address(listen))),
     }
+}
+
+/// Whether a node that listens on `listen` can be at `address`, without NAT.
+pub(crate) fn may_listen_at(listen: SocketAddr, address: &HostPort) -> bool {
+    let ip = listen.ip().to_canonical();
+    let same_host = match address.ip() {
+        // Host names are not resolved here, but a non-loopback name cannot match a node that listens on loopback.
+        None => !ip.is_loopback() || address.is_loopback(),
+        Some(entry) => ip == entry || ip.is_unspecified(),
+    };
+    address.port == listen.port() && same_host
 }
 
 /// Returns this node's entry in `peers`, unless the node cannot be listening at that address.
 fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Result<HostPort> {
-    let ip = listen.ip().to_canonical();
-    let same_host = match own.ip() {
-        // Host names are not resolved here, but a non-loopback name cannot match a node that listens on loopback.
-        None => !ip.is_loopback() || own.is_loopback(),
-        Some(entry) => ip == entry || ip.is_unspecified(),
-    };
-    if own.port != listen.port() || !same_host {
+    if !may_listen_at(listen, own) {
         bail!(
             "this node's entry in peers, {node_id}={own}, is not the address where it listens ({listen}): \
              correct one of them, or set advertise if the address is translated (NAT)"
@@ -225,9 +253,8 @@ fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Res
     Ok(own.clone())
 }
 
-/// Returns the advertised address of a single-node cluster: the listen address, or loopback if it
-/// listens on all interfaces.
-fn alone(listen: SocketAddr) -> HostPort {
+/// Returns the listen address, or loopback if the node listens on all interfaces.
+pub(crate) fn listen_address(listen: SocketAddr) -> HostPort {
     let host = match listen.ip().to_canonical() {
         ip if ip.is_unspecified() => "127.0.0.1".to_owned(),
         ip => ip.to_string(),

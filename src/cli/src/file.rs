@@ -9,6 +9,7 @@ use cfgserver_io::files::{self, CONFIG_BYTES_MAX};
 use cfgserver_io::secret::Secret;
 use cfgserver_model::text::toml_file::{self, argument};
 use cfgserver_model::text::{self, LineError};
+#[cfg(test)]
 use cfgserver_node::ServeConfig;
 use toml::de::DeValue;
 
@@ -59,6 +60,7 @@ pub(super) fn read_entries(
 }
 
 /// Like [`load_draft`], for a node whose id must be clear now.
+#[cfg(test)]
 pub(super) fn load(
     flags: Layer,
     environment: impl IntoIterator<Item = (OsString, OsString)>,

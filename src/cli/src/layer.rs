@@ -44,7 +44,8 @@ layer! {
     /// The settings of one source. Each may be missing.
     #[derive(Clone, Debug, Default, PartialEq, Args)]
     pub struct Layer {
-        /// ID of this node; must be unique in the cluster and never reused [default: 1]
+        /// ID of this node; must be unique in the cluster and never reused. A node with data needs none [default: that in the
+        /// data directory, the position in --peers, or 1]
         #[arg(long, value_name = "ID")]
         pub node_id: Option<BoundedInt<1, { i64::MAX as u64 }>>,
         /// Address to listen on [default: 127.0.0.1:26379]
@@ -80,15 +81,15 @@ layer! {
         #[arg(long, value_name = "BYTES")]
         pub lost_writes_bytes: Option<BoundedInt<0, { 1 << 50 }>>,
         /// Bootstrap a cluster from these nodes (up to 15, including this one). Use the same value on every node. Without
-        /// IDs, they are numbered from 1, and a node finds itself by its address or host name. Ignored if the node already has
-        /// data [default: a single-node cluster]
+        /// IDs, they are numbered from 1, and a node finds itself by its address or host name. A node with data takes its
+        /// peers from there [default: a single-node cluster]
         #[arg(long, value_name = "[ID=]HOST[:PORT],...")]
         pub peers: Option<Peers>,
         /// Start without data and wait to be added to the given node's cluster; cannot be used with --peers
         #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
         pub join: Option<HostPort>,
         /// Address to advertise to peers and clients. Required if they cannot connect to the --listen address, such as 0.0.0.0,
-        /// or behind NAT [default: this node's entry in --peers, or --listen]
+        /// or behind NAT [default: this node's entry in --peers, the address in its data, or --listen]
         #[arg(long, value_name = "HOST:PORT")]
         pub advertise: Option<HostPort>,
         /// File containing the secret shared by the cluster's nodes. Required for a multi-node cluster with any non-loopback

@@ -25,6 +25,7 @@ mod manual;
 mod nodes;
 mod own_entry;
 mod peers;
+mod prepare;
 mod recovery;
 mod reset_password;
 mod run;
@@ -275,7 +276,7 @@ pub fn read(
         CliSubcommand::User(verb) => verb.read(environment),
         CliSubcommand::Call(line) => line.read(environment, ctl::call::run),
         CliSubcommand::Serve(flags) => Ok(Invocation::Serve(file::load_draft(*flags, environment)?.into())),
-        CliSubcommand::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
+        CliSubcommand::CheckConfig(flags) => check_config(file::load_draft(*flags, environment)?),
         CliSubcommand::Run(line) => supervisor::read(*line, environment),
         CliSubcommand::Agent(line) => agent::read(*line, environment),
         CliSubcommand::Keeper(line) => keeper::read(*line, environment),
@@ -306,6 +307,18 @@ pub fn read(
         CliSubcommand::FakeFleet(line) => fleet::read(line),
         CliSubcommand::Completions { shell } => Ok(Invocation::Print(completions::script(shell))),
         CliSubcommand::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
+    }
+}
+
+fn check_config(draft: ConfigDraft) -> Result<Invocation, UsageError> {
+    match draft.resolve() {
+        Ok(config) => Ok(Invocation::Check(config.into())),
+        Err(fault) if draft.has_data_directory() => Ok(Invocation::tool(move || {
+            let remark = format!("only a node with data starts with these options: {fault}");
+            run::print_warnings(draft.config.warnings().into_iter().chain([remark]));
+            Ok(run::print(&to_toml::draft_to_toml(&draft)))
+        })),
+        Err(fault) => Err(fault.into()),
     }
 }
 

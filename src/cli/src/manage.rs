@@ -4,6 +4,7 @@ use cfgserver_ctl::manage::{ListOptions, group, node, password, replica, user};
 use clap::Subcommand;
 
 use crate::nodes::{MutationArgs, QueryArgs};
+use crate::prepare::PrepareArgs;
 use crate::{EnvVars, Invocation, UsageError};
 
 #[derive(Debug, Subcommand)]
@@ -42,6 +43,8 @@ pub(super) enum NodeVerb {
     List(Box<QueryArgs<ListOptions>>),
     /// Add a node: prints what to start, and waits for it
     Add(Box<MutationArgs<node::AddOptions>>),
+    /// On the host of a new node: create its data directory, so that it waits to be added
+    Prepare(PrepareArgs),
     /// Remove a node for good
     Remove(Box<MutationArgs<node::RemoveOptions>>),
     /// Replace a node that has lost its data or its host: prints what to start, and waits for it
@@ -108,6 +111,7 @@ impl NodeVerb {
         match self {
             Self::List(line) => line.read(variables, node::list),
             Self::Add(line) => line.read(variables, node::add),
+            Self::Prepare(line) => Ok(Invocation::tool(move || line.run())),
             Self::Remove(line) => line.read(variables, node::remove),
             Self::Replace(line) => line.read(variables, node::replace),
             Self::Move(line) => line.read(variables, node::record_move),

@@ -39,13 +39,16 @@ pub(crate) enum Lookup {
 }
 
 impl OwnEntry {
-    /// Goes by the advertised address, the listen address, the name of this host, and its addresses, in that order.
-    pub(crate) fn find(
+    pub(crate) fn of_this_host(
         peers: &Peers,
         listen: SocketAddr,
         advertise: Option<&HostPort>,
-        host: &str,
     ) -> anyhow::Result<Self> {
+        Self::find(peers, listen, advertise, &rustix::system::uname().nodename().to_string_lossy())
+    }
+
+    /// Goes by the advertised address, the listen address, the name of this host, and its addresses, in that order.
+    fn find(peers: &Peers, listen: SocketAddr, advertise: Option<&HostPort>, host: &str) -> anyhow::Result<Self> {
         let may_be_own = |peer: &HostPort| match (advertise, peer.ip()) {
             (Some(advertise), _) => peer == advertise,
             (None, _) if peer.port != listen.port() => false,

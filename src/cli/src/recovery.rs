@@ -4,7 +4,7 @@
 //! The file format is in `cfgserver_state::backup`. The data directory of a restored node is built
 //! in `cfgserver_raft::consensus`.
 
-mod owner;
+pub(crate) mod owner;
 mod sealed;
 
 use std::fs::{self, File};
@@ -151,8 +151,8 @@ pub(crate) fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId,
         false => String::new(),
     };
     say(&format!(
-        "{described}\nRestored to {}. Start the node with --data-dir {} --node-id {id}; it is a single-node cluster, and \
-         maintenance is paused.\nIf its configuration has peers or advertise, they must give node {id} the address of this host.\n{}{protection}\nNever restart a node of the old cluster with its old data.\n{of_root}",
+        "{described}\nRestored to {}. Start the node with --data-dir {}; it is node {id} of a single-node cluster, and \
+         maintenance is paused.\nIf its configuration has node-id or advertise, they must be {id} and an address of this host.\n{}{protection}\nNever restart a node of the old cluster with its old data.\n{of_root}",
         dir.display(),
         shell::path(dir),
         quorum_warning(&quorums)
@@ -192,7 +192,7 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 /// Returns the exit code.
 pub(crate) fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
     let dir = &options.data_dir;
-    if !fs::exists(dir.join("CFGSERVER"))? {
+    if !RocksStore::exists(dir)? {
         bail!("{} is not a cfgserver data directory", dir.display());
     }
     let _owner = OwnershipGuard(dir);
@@ -212,7 +212,12 @@ pub(crate) fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
         return Ok(EXIT_FAILED);
     }
     consensus::force_single_node(&store, Clock::start().wall())?;
-    say(&format!("Start node {} with its previous options.\n", survivor.node));
+    say(&format!(
+        "Start node {} with its previous options.\nAt first it may only observe, and fail nothing over: Redis can keep the connections of \
+         the lost nodes open, and they count as another cluster until they have been idle for a minute. To end that wait: cfgserver \
+         maintenance resume\n",
+        survivor.node
+    ));
     Ok(EXIT_OK)
 }
 

@@ -33,9 +33,7 @@ pub fn run(
     let code = match crate::read(argv, environment) {
         Ok(Invocation::Print(text)) => print(&text),
         Ok(Invocation::Check(config)) => {
-            for warning in config.warnings() {
-                complain!("cfgserver: warning: {warning}");
-            }
+            print_warnings(config.warnings());
             print(&to_toml(&config))
         }
         Ok(Invocation::Serve(config)) => serve::serve(*config),
@@ -122,6 +120,12 @@ impl StopSignals {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
         }
+    }
+}
+
+pub(super) fn print_warnings(warnings: impl IntoIterator<Item = String>) {
+    for warning in warnings {
+        complain!("cfgserver: warning: {warning}");
     }
 }
 

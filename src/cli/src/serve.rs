@@ -3,7 +3,7 @@
 //!
 //! The node's services are in the `node` crate.
 
-mod node_id;
+mod identity;
 mod started_alone;
 
 use std::convert::Infallible;
@@ -50,7 +50,7 @@ async fn serve_until_stopped(draft: ConfigDraft) -> anyhow::Result<u8> {
     let mut signals = StopSignals::new()?;
     let preparing = async {
         let store = open_store(&draft.config).await?;
-        let config = node_id::settle(draft, &store).await?;
+        let config = identity::settle(draft, &store).await?;
         let ports = Ports::bind(&config).await?;
         anyhow::Ok((config, store, ports))
     };

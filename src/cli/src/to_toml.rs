@@ -7,10 +7,26 @@ use cfgserver_node::{BootstrapMode, ServeConfig};
 use clap::ValueEnum;
 use toml_edit::{Table, Value};
 
-use crate::{Peers, YesNo};
+use crate::{ConfigDraft, Peers, YesNo};
 
 /// Renders the configuration as TOML. Includes the paths of secret files, but not the secrets.
 pub(super) fn to_toml(config: &ServeConfig) -> String {
+    table(config).to_string()
+}
+
+/// Like [`to_toml`], without the id and the address where they are left to the node's data.
+pub(super) fn draft_to_toml(draft: &ConfigDraft) -> String {
+    let mut table = table(&draft.config);
+    if draft.node_id.is_none() {
+        table.remove("node-id");
+    }
+    if draft.advertise.is_none() {
+        table.remove("advertise");
+    }
+    table.to_string()
+}
+
+fn table(config: &ServeConfig) -> Table {
     let yes_no = |yes: bool| keyword(if yes { &YesNo::Yes } else { &YesNo::No });
     let path = |path: &PathBuf| text(path.display());
     let (tls, limits) = (&config.tls, &config.limits);
@@ -73,7 +89,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("stall-ms", Some(toml_number(limits.stall_threshold.as_millis()))),
     ];
     let set = lines.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    set.collect::<Table>().to_string()
+    set.collect()
 }
 
 fn text(value: impl ToString) -> Value {

@@ -10,8 +10,8 @@ use cfgserver_raft::consensus::RaftHandle;
 use cfgserver_state::{Command, PlannedWorkChange, SharedSetting, State};
 use tracing::info;
 
+use crate::ServeConfig;
 use crate::board::Board;
-use crate::{BootstrapMode, ServeConfig};
 
 /// The first administrator.
 pub(crate) const ADMIN: &str = "admin";
@@ -52,7 +52,7 @@ fn set_user(name: &str, password: &PasswordHash, rules: &[&str]) -> Option<Comma
 }
 
 impl FirstSetup {
-    pub(crate) fn of(config: &ServeConfig) -> Self {
+    pub(crate) fn of(config: &ServeConfig, is_added: bool) -> Self {
         let default = config.initial_password.as_ref().map(|password| PasswordHash::of(password.bytes()));
         let admin = |hash| set_user(ADMIN, hash, &["on", "allkeys", "allchannels", "allcommands"]);
         Self {
@@ -61,7 +61,7 @@ impl FirstSetup {
                 None => config.initial_admin_hash.as_ref().and_then(admin),
             },
             // A joining node starts with an empty state, and must not take the cluster for a new one.
-            enables_maintenance: config.initial_maintenance && !matches!(config.bootstrap, BootstrapMode::Join(_)),
+            enables_maintenance: config.initial_maintenance && !is_added,
             protects_local: config.initial_protect_local,
         }
     }

@@ -7,17 +7,22 @@ use cfgserver_model::{NodeProtection, ProtectionWish};
 use cfgserver_raft::storage::{MetaKey, Store};
 use tracing::info;
 
+use crate::ServeConfig;
 use crate::directory_file::put;
-use crate::{BootstrapMode, ServeConfig};
 
 /// Marker file in the data directory, present if this node bootstrapped a protected cluster. Versions before 0.6.0
 /// record protection only here.
 const MARKER_FILE: &str = "CFGSERVER.protected";
 
 /// Call this before bootstrapping a cluster: it records the result in the data directory for later starts.
-pub(super) fn of_node(config: &ServeConfig, store: &dyn Store, dir: Option<&Path>) -> io::Result<NodeProtection> {
+pub(super) fn of_node(
+    config: &ServeConfig,
+    is_added: bool,
+    store: &dyn Store,
+    dir: Option<&Path>,
+) -> io::Result<NodeProtection> {
     let has_cluster = store.last()?.is_some() || store.get(MetaKey::Applied)?.is_some();
-    let bootstraps = !has_cluster && !matches!(config.bootstrap, BootstrapMode::Join(_));
+    let bootstraps = !has_cluster && !is_added;
     let is_marked = match dir.filter(|_| config.protect_new_cluster) {
         Some(dir) if has_cluster => dir.join(MARKER_FILE).try_exists()?,
         Some(dir) => mark(dir, bootstraps && config.protected.is_none())?,

@@ -15,7 +15,9 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::{Tls, TlsClient};
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, RuntimeSettings};
 use cfgserver_protocol::NodeStatus;
-use cfgserver_raft::consensus::{self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, Tuning};
+use cfgserver_raft::consensus::{
+    self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, StoredNode, Tuning,
+};
 use cfgserver_raft::peers::Secret;
 use cfgserver_raft::storage::Store;
 use tokio_util::sync::CancellationToken;
@@ -106,7 +108,11 @@ impl Node {
             None => {}
         }
         let hub = Arc::new(EventHub::with_queue_limit(board.clone(), config.limits.subscriber_queue_bytes));
-        let protection = protection::of_node(config, parts.store.as_ref(), parts.directory.as_deref())
+        let is_added = match StoredNode::load(parts.store.as_ref()).context("the data directory cannot be read")? {
+            Some(stored) => stored.is_added,
+            None => matches!(config.bootstrap, BootstrapMode::Join(_)),
+        };
+        let protection = protection::of_node(config, is_added, parts.store.as_ref(), parts.directory.as_deref())
             .context("cannot record in the data directory that the new cluster is protected")?;
         let options = StartOptions {
             node_id: config.node_id,
@@ -147,7 +153,7 @@ impl Node {
             ..NodeStatus::default()
         };
         let status = handle.status(&base);
-        let first_setup = FirstSetup::of(config);
+        let first_setup = FirstSetup::of(config, is_added);
         let needs_password = first_setup.awaits_user();
         let needs_maintenance = first_setup.enables_maintenance();
         let ready = status.ready && !needs_password && !(needs_maintenance && awaits_maintenance(&board.state()));

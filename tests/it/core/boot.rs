@@ -112,6 +112,11 @@ fn a_node_that_was_started_before_it_got_its_peers_says_how_to_start_over() {
     node.terminate(SOON);
 
     configure(&format!("peers = '{other},{own}'"));
+    let node = Process::start(&mut serve, &log);
+    wait_until("the problem, at another position", SOON, names_the_cause);
+    node.terminate(SOON);
+
+    configure(&format!("node-id = 2\npeers = '{other},{own}'"));
     let mut second = cfgserver();
     second.args(serve.get_args()).current_dir(lab.folder());
     let (code, text) = shown(&second.output().unwrap());

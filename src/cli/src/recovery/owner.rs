@@ -1,4 +1,4 @@
-//! Preserves the ownership of a data directory: `recover` and `restore` are often run as root,
+//! Preserves the ownership of a data directory: `recover`, `restore` and `node prepare` are often run as root,
 //! while the node runs as its own user.
 
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ const ROOT: u32 = 0;
 
 /// Guard that, on drop, chowns root-owned files in a data directory to the directory's owner.
 /// Declare it before opening the store, so that the store is closed first.
-pub(super) struct OwnershipGuard<'a>(pub(super) &'a Path);
+pub(crate) struct OwnershipGuard<'a>(pub(crate) &'a Path);
 
 impl Drop for OwnershipGuard<'_> {
     fn drop(&mut self) {

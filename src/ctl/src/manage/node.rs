@@ -38,11 +38,33 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A request that fails later than this has timed out while the new node was catching up. An earlier failure is final.
 const CATCHING_UP_MS: DurationMs = 10_000;
 
+/// The address of a new node as it was typed, with or without a port.
+#[derive(Clone, Debug)]
+struct NewAddress(String);
+
+impl NewAddress {
+    fn parse(text: &str) -> Result<Self, String> {
+        HostPort::parse_node(text).map_err(|fault| fault.to_string())?;
+        Ok(Self(text.to_owned()))
+    }
+
+    /// Completes the address with the port that all members have: the new node gets a copy of their configuration.
+    fn among(&self, members: &[Member]) -> anyhow::Result<HostPort> {
+        let addresses = members.iter().filter_map(|member| HostPort::parse_node(&member.address).ok());
+        let ports: BTreeSet<u16> = addresses.map(|address| address.port).collect();
+        let port = match ports.first() {
+            Some(port) if ports.len() == 1 => *port,
+            _ => HostPort::DEFAULT_NODE_PORT,
+        };
+        Ok(HostPort::parse_with_default_port(&self.0, port)?)
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct AddOptions {
-    /// Address at which the other nodes reach the new one
-    #[arg(value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
-    address: HostPort,
+    /// Address at which the other nodes reach the new one; the default port is the one that they all have, or else 26379
+    #[arg(value_name = "HOST[:PORT]", value_parser = NewAddress::parse)]
+    address: NewAddress,
     #[command(flatten)]
     joining: JoinOptions,
     #[command(flatten)]
@@ -76,8 +98,8 @@ pub struct ReplaceOptions {
     #[arg(value_name = "NODE")]
     member: String,
     /// Address of the new node [default: that of the old one]
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
-    with: Option<HostPort>,
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = NewAddress::parse)]
+    with: Option<NewAddress>,
     #[command(flatten)]
     joining: JoinOptions,
     #[command(flatten)]
@@ -215,21 +237,19 @@ pub fn list(options: &ListOptions, nodes: &ClusterClient) -> anyhow::Result<u8> 
 }
 
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let (change, address) = (options.change.begin(operator, nodes), options.address.to_string());
+    let change = options.change.begin(operator, nodes);
     run_command(nodes, async {
         let members = members(nodes).await?;
-        let known = members.iter().find(|member| member.is_at(&options.address));
+        let address = options.address.among(&members)?;
+        let known = members.iter().find(|member| member.is_at(&address));
         if let Some(Member { id, .. }) = known.filter(|known| known.role != "learner") {
             return Err(refused(format!(
                 "{address} is node {id}. If it has lost its data: cfgserver node replace {id}"
             )));
         }
         let id = options.joining.new_id.or(known.map(|learner| learner.id));
-        let newcomer = Newcomer {
-            id,
-            address: &options.address,
-            origin: if known.is_some() { Origin::Learner } else { Origin::NewHost },
-        };
+        let newcomer =
+            Newcomer { id, address: &address, origin: if known.is_some() { Origin::Learner } else { Origin::NewHost } };
         let joined = join(change, &members, newcomer, options.joining.timeout_ms).await?;
         Ok(joined.report(change, json!({}), ["Added", "add"], ""))
     })
@@ -260,7 +280,10 @@ pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &ClusterCli
         let old = named(&members, &options.member, "\nTo finish an interrupted replacement: cfgserver node add HOST")?;
         let (others, old_id) = (without(nodes, &members, old)?, old.id.to_string());
         let change = options.change.begin(operator, &others);
-        let address = options.with.clone().map_or_else(|| HostPort::parse_node(&old.address), Ok)?;
+        let address = match &options.with {
+            Some(with) => with.among(&members)?,
+            None => HostPort::parse_node(&old.address)?,
+        };
         let is_taken = |member: &&Member| {
             member.id != old.id && member.is_at(&address) || Some(member.id) == options.joining.new_id
         };
@@ -408,29 +431,23 @@ async fn join(
 }
 
 fn start_instructions(id: NodeId, Newcomer { address, origin, .. }: Newcomer<'_>, seed: &str) -> String {
-    let (data, config) = ("/var/lib/cfgserver", "/etc/cfgserver/node.toml");
-    let settings =
-        [("node-id", id.to_string()), ("join", format!("\"{seed}\"")), ("advertise", format!("\"{address}\""))];
-    let (mut files, mut listen) = ("", String::new());
-    if origin == Origin::NewHost {
-        let any = if address.ip().is_some_and(|ip| ip.is_ipv4()) { "0.0.0.0" } else { "[::]" };
-        // Peers use `listen`, or else `tls-listen`. Adding `listen` beside that one would open a plaintext port.
-        listen = format!(
-            "key=$(grep -oE '^ *(tls-)?listen' {config} | tr -d ' ' | sort | head -n 1); sed -i \"/^ *${{key:=listen}} *=/d\" {config}; \
-             echo \"$key = '{any}:{}'\" >> {config}\n    ",
+    let data = "/var/lib/cfgserver";
+    let files = if origin == Origin::NewHost {
+        format!(
+            "Copy /etc/cfgserver/node.toml and the secrets that it names from another node, with their owners. The new node must \
+             listen on port {}.\n",
             address.port
-        );
-        files = "Copy node.toml and the secrets that it names from another node, with their owners, and correct any other address of that host in it. ";
-    }
-    let names = Vec::from_iter(settings.iter().map(|(name, _)| *name)).join("|");
-    let lines = Vec::from_iter(settings.iter().map(|(name, value)| shell::word(format!("{name} = {value}")))).join(" ");
+        )
+    } else {
+        String::new()
+    };
     format!(
-        "{files}On {}, run as root:\n\n    \
+        "{files}The node.toml of cfgserver init needs no change. In any other, delete node-id, and correct the addresses of other hosts in \
+         listen and advertise.\nOn {}, with the Debian package, run as root:\n\n    \
          systemctl stop cfgserver\n    \
-         install -d -m 700 {data}.before-{id} && find {data} -mindepth 1 -maxdepth 1 -exec mv -t {data}.before-{id} {{}} +\n    \
-         sed -i -E '/^ *(peers|{names}) *=/d' {config}\n    \
-         printf '%s\\n' {lines} >> {config}\n    \
-         {listen}systemctl enable --now cfgserver\n\n\
+         install -d -m 700 {data} {data}.before-{id} && find {data} -mindepth 1 -maxdepth 1 -exec mv -t {data}.before-{id} {{}} +\n    \
+         cfgserver node prepare --id {id} --data-dir {data}\n    \
+         systemctl enable --now cfgserver\n\n\
          Without the package, start it with an empty data directory, and instead of --peers: --node-id {id} {} {}\n",
         address.host,
         shell::option("--join", seed),
@@ -472,29 +489,26 @@ pub fn transfer(options: &TransferOptions, operator: &Operator, nodes: &ClusterC
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
 
-    /// Returns the listeners of a copied `node.toml` after the printed commands have edited it.
-    fn listeners_after_edit(copied: &str) -> Vec<String> {
-        let new =
-            Newcomer { id: None, address: &HostPort::parse_node("10.0.0.4:7000").unwrap(), origin: Origin::NewHost };
-        let printed = start_instructions(4, new, "10.0.0.1:26379");
-        let edits = printed.lines().filter(|line| line.contains("/etc/cfgserver/node.toml"));
-        let edits = Vec::from_iter(edits).join("\n").replace("/etc/cfgserver/node.toml", "$file");
-        let script = format!("set -e; file=$(mktemp); printf %s \"$0\" >$file\n{edits}\ngrep listen $file; rm $file");
-        let output = Command::new("sh").args(["-c", &script, copied]).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+    fn completed(typed: &str, addresses: &[&str]) -> String {
+        let member = |address: &&str| Member {
+            id: 1,
+            address: (*address).to_owned(),
+            role: "follower",
+            down: false,
+            version: String::new(),
+            is_asked: false,
+        };
+        let members: Vec<Member> = addresses.iter().map(member).collect();
+        NewAddress::parse(typed).unwrap().among(&members).unwrap().to_string()
     }
 
     #[test]
-    fn a_new_node_listens_for_peers_as_the_node_whose_file_it_copies() {
-        let (plain, tls) = ("listen = \"10.0.0.1:26379\"\n", "tls-listen = \"0.0.0.0:26380\"\n");
-        assert_eq!(listeners_after_edit(plain), ["listen = '0.0.0.0:7000'"]);
-        assert_eq!(listeners_after_edit(""), ["listen = '0.0.0.0:7000'"]);
-        assert_eq!(listeners_after_edit(tls), ["tls-listen = '0.0.0.0:7000'"]);
-        assert_eq!(listeners_after_edit(&format!("{tls}{plain}")), [tls.trim_end(), "listen = '0.0.0.0:7000'"]);
+    fn a_new_node_gets_the_port_that_all_members_have() {
+        let shared = ["10.0.0.1:26380", "10.0.0.2:26380"];
+        assert_eq!(completed("10.0.0.4", &shared), "10.0.0.4:26380");
+        assert_eq!(completed("10.0.0.4:26379", &shared), "10.0.0.4:26379");
+        assert_eq!(completed("10.0.0.4", &["10.0.0.1:7000", "10.0.0.2:7001"]), "10.0.0.4:26379");
     }
 }

@@ -36,7 +36,7 @@ pub enum MembershipOrigin {
     Alone,
     /// Bootstrapped a cluster with peers.
     Founded,
-    /// Was added to an existing cluster.
+    /// Was added to an existing cluster, or was prepared for that.
     Adopted,
 }
 

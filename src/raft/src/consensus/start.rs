@@ -11,34 +11,33 @@ use cfgserver_io::runtime::Runtime;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::TlsClient;
 use cfgserver_io::watch;
-use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{InitialDefaults, Node, NodeId, NodeProtection, NodeRole, NodeWarnings};
-use futures_util::future::join_all;
 use tracing::{info, warn};
 
 use super::elections::{Elections, restart_vote_delay};
 use super::feed::{ApplyFeed, ApplySink};
-use super::formation::{NodeData, existing_cluster_conflict, fatal_refusal, probe};
 use super::handle::RaftHandle;
 use super::handover::Handovers;
 use super::identity::{MembershipOrigin, NodeIdentity};
 use super::leader_api::Leadership;
 use super::log::LogStore;
 use super::network::{NetworkFactory, RaftMetricsCell};
+use super::preflight;
 use super::sequences::{GroupNameLocks, RemovalTrackingSink};
 use super::service::RaftService;
 use super::shared::{ClusterJoinMode, ConsensusCore, Contacts};
 use super::state_machine::{StateMachine, StoredStateMachine};
+use super::stored_node::StoredNode;
 use super::tuning::Tuning;
 use super::types::RaftNode;
-use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, LocalPeerIdentity, PeerNames, Secret};
+use crate::peers::{Acceptor, LinkParts, Links, LocalPeerIdentity, PeerNames, Secret};
 use crate::storage::{MetaKey, Store};
 
 /// Configuration and dependencies for starting a Raft node.
 pub struct StartOptions {
     pub node_id: NodeId,
-    /// The `host:port` at which peers and clients reach this node. With `--peers`, the node's own
-    /// entry there is used instead.
+    /// The `host:port` at which peers and clients reach this node. A node that bootstraps with `--peers` uses its own
+    /// entry there instead.
     pub advertise: String,
     /// How the node bootstraps or joins a cluster. Applies only to an empty data directory.
     pub bootstrap: RaftBootstrap,
@@ -93,7 +92,11 @@ pub enum StartError {
 /// Starts a Raft node. The acceptor must be served before a multi-node cluster can form.
 /// [`RaftHandle::failed`] reports later failures.
 pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), StartError> {
-    let (waiting, advertise) = read_formation(&options)?;
+    let stored = StoredNode::load(options.store.as_ref())?;
+    let (waiting, advertise) = match stored {
+        Some(_) => (ClusterJoinMode::Join, options.advertise.clone()),
+        None => read_formation(&options)?,
+    };
     let identity = own_identity(&options).await?;
     let runtime = Runtime::start("cfgserver-raft")?;
     let tasks = options.tasks.child();
@@ -127,7 +130,10 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
     if members.len() > 1 {
         need_secret(&options, members.iter())?;
     }
-    look_around(&options, &links, &loaded).await?;
+    match &stored {
+        Some(stored) => preflight::check_stored_node(&options, &links, stored).await?,
+        None => preflight::check_new_node(&options, &links).await?,
+    }
     let now = options.clock.now();
     let lately = Arc::new(Mutex::default());
     let noting = RemovalTrackingSink {
@@ -258,53 +264,6 @@ async fn own_identity(options: &StartOptions) -> Result<NodeIdentity, StartError
 fn has_no_peers(options: &StartOptions) -> Result<bool, StartError> {
     let loaded = StoredStateMachine::from(options.store.as_ref())?;
     Ok(loaded.members().len() == 1 && !loaded.state.has_had_several_nodes())
-}
-
-/// Preflight check: probes the nodes in `--peers` or `--join` to see whether this node may start.
-/// Unreachable nodes do not block it.
-async fn look_around(options: &StartOptions, links: &Links, loaded: &StoredStateMachine) -> Result<(), StartError> {
-    let others: Vec<(Option<NodeId>, String)> = match &options.bootstrap {
-        RaftBootstrap::Alone => Vec::new(),
-        RaftBootstrap::Join(address) => vec![(None, address.clone())],
-        RaftBootstrap::Peers(peers) => {
-            let others = peers.iter().filter(|(id, _)| **id != options.node_id);
-            others.map(|(id, address)| (Some(*id), address.clone())).collect()
-        }
-    };
-    let empty = loaded.index() == 0 && options.store.last()?.is_none();
-    let founds = matches!(options.bootstrap, RaftBootstrap::Peers(_));
-    // A bootstrapping node counts towards the majority itself: its secret is as likely to be right as any other.
-    let count = others.len() + usize::from(empty && founds);
-    let questions = others.into_iter().map(|(id, address)| async move {
-        let answer = probe(links, id, &address).await;
-        (id, address, answer)
-    });
-    let mut refusals = Vec::new();
-    for (id, address, answer) in join_all(questions).await {
-        match answer {
-            Ok(probed) if empty && founds && links.cluster().is_none() => {
-                if let Some(reason) = existing_cluster_conflict(id, &address, &probed) {
-                    return Err(StartError::Refused(reason));
-                }
-            }
-            // Ignore another node id at this address: `--peers` goes stale when nodes are replaced, and a member knows
-            // its peers from its log.
-            Err(CallError::Refused(HandshakeRefusal::Node { .. })) if !empty => {}
-            Err(CallError::Refused(refusal)) => refusals.push((address, refusal)),
-            Ok(_) | Err(_) => {}
-        }
-    }
-    if empty && defects::is_on(Mutation::EmptyNodeFounds) {
-        return Ok(());
-    }
-    let data = if empty { NodeData::Empty } else { NodeData::Present };
-    if let Some(reason) = fatal_refusal(&refusals, count, data) {
-        return Err(StartError::Refused(reason));
-    }
-    for (address, refusal) in refusals {
-        warn!(target: "cfgserver::raft", %address, %refusal, "refused by a peer");
-    }
-    Ok(())
 }
 
 async fn start_raft(

@@ -96,6 +96,12 @@ impl HandshakeRefusal {
         matches!(self, Self::Incarnation { .. } | Self::Cluster { .. } | Self::RemoteData(_))
     }
 
+    /// Whether a member of the caller's cluster may have given this refusal. Other programs, the outside port of a node, and
+    /// the nodes of other clusters give different ones.
+    pub fn may_be_from_member(&self) -> bool {
+        matches!(self, Self::Secret | Self::RemoteRemoved(_) | Self::RemoteData(_))
+    }
+
     /// Decodes the refusal of another node by its code, the word before the colon.
     fn received(text: String) -> Self {
         match text.split_once(": ") {
@@ -179,6 +185,8 @@ pub(super) async fn call(
     };
     // Only now: the other end has no owner until its process has accepted it.
     check_account(stream, local)?;
+    // Check the cluster first: the secret, the ids and the data directories of another cluster may differ too.
+    check_cluster(welcome.id, welcome.cluster.as_ref(), hello.cluster.as_ref())?;
     let keys = local.keys();
     let known = |key: &&&[u8]| {
         let expected = prove(key, "callee", &hello, &welcome);
@@ -204,7 +212,7 @@ fn check_welcome(local: &LocalPeerIdentity, hello: &Hello, welcome: &Welcome) ->
     if expected.is_some_and(|expected| expected != welcome.incarnation) {
         return Err(HandshakeRefusal::Incarnation { id: welcome.id });
     }
-    check_cluster(welcome.id, welcome.cluster.as_ref(), hello.cluster.as_ref())
+    Ok(())
 }
 
 /// Performs the handshake as the callee. `first` is the HELLO request. `buffer` holds the bytes

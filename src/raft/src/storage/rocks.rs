@@ -356,6 +356,11 @@ fn check_complete(dir: &Path) -> Result<(), OpenError> {
 /// A marker file flags the directory until it is complete, so that no node bootstraps an empty
 /// cluster there.
 impl RocksStore {
+    /// Whether `dir` is a data directory.
+    pub fn exists(dir: &Path) -> io::Result<bool> {
+        fs::exists(dir.join(marker::NAME))
+    }
+
     /// Creates a data directory and fills it. Blocks. The directory is complete and durable when this returns.
     pub fn create(dir: &Path, incarnation: &str, fill: impl FnOnce(&Self) -> io::Result<()>) -> Result<(), OpenError> {
         let failed = |error: io::Error| OpenError::from_io(dir, &error);

@@ -96,7 +96,7 @@ async fn an_empty_founder_that_meets_data_later_ends() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_refused() {
+async fn a_node_of_another_cluster_stays_in_its_own() {
     let (listener, _) = reserve();
     let stray = TestNode::start(Plan::new(3, RaftBootstrap::Alone), listener).await.unwrap();
     until_true("it leads", || stray.leadership().is_leader).await;
@@ -106,9 +106,14 @@ async fn a_node_of_another_cluster_is_refused() {
     let gone = nodes.remove(2);
     let address = gone.address.clone();
     plan.formation = gone.kill().await.formation;
-    let refused = reason(TestNode::start(plan, listen_again(&address).await).await);
-    assert!(refused.contains("another cluster"), "{refused}");
-    for node in nodes {
+    let stray = TestNode::start(plan, listen_again(&address).await).await.unwrap();
+    until_true("it leads its own cluster", || stray.leadership().is_leader).await;
+    let leader = &nodes[leader(&nodes).await];
+    leader.monitor("orders", 6379).await;
+    until_true("node 3 counts as down", || leader.status().peers.iter().any(|peer| peer.id == 3 && peer.down)).await;
+    assert!(!stray.knows("orders"));
+    assert_eq!(stray.voters().len(), 1);
+    for node in nodes.into_iter().chain([stray]) {
         node.kill().await;
     }
 }
