@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Group, InstanceInfo, InstanceSetup, InstanceSetups, Sighting};
+use cfgserver_model::{Address, Group, InstanceInfo, InstanceSetup, InstanceSetups, RightsDifference, Sighting};
 
 use crate::planner::{FleetLookup, PRIORITY_DEFAULT, PromotionRisk, is_full, promotion_risk};
 
@@ -33,7 +33,7 @@ pub struct Difference {
 type Row = fn(&Pair<'_>) -> Option<Difference>;
 
 /// Everything that is compared. The manual's page on monitoring has the same table.
-const ROWS: [(&str, Row); 9] = [
+const ROWS: [(&str, Row); 11] = [
     ("maxmemory", memory_and_disk),
     ("maxmemory-policy", eviction_policy),
     ("maxclients", max_clients),
@@ -42,7 +42,9 @@ const ROWS: [(&str, Row); 9] = [
     ("TLS", tls),
     ("min-replicas-to-write", min_replicas),
     ("passwords", passwords),
-    ("rights", rights),
+    ("keys", keys),
+    ("channels", channels),
+    ("rights", other_rights),
 ];
 
 /// Returns the differences of all successors. What is unknown of either side is not compared.
@@ -108,6 +110,17 @@ impl Pair<'_> {
     /// Members with equal setups share one, which spares most groups the comparison of their users.
     fn has_one_setup(&self) -> bool {
         std::ptr::eq(self.next.setup, self.primary.setup)
+    }
+
+    /// Names the users whose rights differ from the primary's in this way, if there are any.
+    fn users_with(&self, wanted: RightsDifference) -> Option<String> {
+        if self.has_one_setup() {
+            return None;
+        }
+        let differences = self.next.setup.users.as_ref()?.rights_differences(self.primary.setup.users.as_ref()?);
+        let users: Vec<String> =
+            differences.filter(|(_, difference)| *difference == wanted).map(|(name, _)| name.to_owned()).collect();
+        (!users.is_empty()).then(|| some_of(&users))
     }
 }
 
@@ -291,21 +304,31 @@ fn passwords(pair: &Pair<'_>) -> Option<Difference> {
     )))
 }
 
-fn rights(pair: &Pair<'_>) -> Option<Difference> {
-    if pair.has_one_setup() || !pair.is_of_one_series() {
-        return None;
-    }
-    let own = pair.next.setup.users.as_ref()?;
-    let users: Vec<String> = own.with_fewer_rights(pair.primary.setup.users.as_ref()?).map(str::to_owned).collect();
-    if users.is_empty() {
-        return None;
-    }
+fn keys(pair: &Pair<'_>) -> Option<Difference> {
+    let users = pair.users_with(RightsDifference::LacksKeys)?;
     let text = format!(
-        "gives fewer rights than the primary to {}, so commands would be denied after a failover. Compare ACL LIST on both, and run the \
-         same ACL SETUSER on every instance",
-        some_of(&users)
+        "gives fewer rights than the primary to {users}, so keys would be denied after a failover. Compare ACL LIST on both, and run the \
+         same ACL SETUSER on every instance"
     );
     Some(pair.problem(Harm::LacksUsers, text))
+}
+
+fn channels(pair: &Pair<'_>) -> Option<Difference> {
+    let users = pair.users_with(RightsDifference::LacksChannels)?;
+    let text = format!(
+        "gives fewer rights than the primary to {users}, so channels would be denied after a failover. Compare ACL LIST on both, and run \
+         the same ACL SETUSER on every instance. Since Redis 7, a user has only the channels that its rules name, or all with allchannels"
+    );
+    Some(pair.problem(Harm::LacksUsers, text))
+}
+
+fn other_rights(pair: &Pair<'_>) -> Option<Difference> {
+    let users = pair.users_with(RightsDifference::Other)?;
+    let mut text = format!("has rules for {users} that differ from the primary's. Compare ACL LIST on both");
+    if !pair.is_of_one_series() {
+        text.push_str(": their releases may only list the same rights in different ways");
+    }
+    Some(pair.note(text))
 }
 
 fn some_of(names: &[String]) -> String {

@@ -105,7 +105,7 @@ pub use instance::sighting::{
 pub use instance::sightings::{ReplyJob, Sightings, sightings_of};
 pub use instance::start::{StartReport, StartRole};
 pub use instance::storage::{AofState, DataDir, InstanceFiles, LoadedKeys, Snapshots};
-pub use instance::users::InstanceUsers;
+pub use instance::users::{InstanceUsers, RightsDifference};
 pub use instance::write_refusal::WriteRefusal;
 pub use instance::write_trail::{SeenWrite, WriteTrail};
 pub use net::address::{Address, AddressError, means_own_host};

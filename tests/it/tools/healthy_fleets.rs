@@ -53,6 +53,11 @@ fn fleets(lab: &Lab) -> Vec<Group> {
         fleet(lab, "idle", &["", ""]),
         fleet(lab, "no-config", &["rename-command CONFIG \"\""; 2]),
         fleet(lab, "users", &[&exporter("one"), &exporter("two")]),
+        fleet(
+            lab,
+            "more-rights",
+            &["user shop on >shared ~* +@read +@write", "user shop on >shared ~* +@all -@dangerous"],
+        ),
         fleet(lab, "priority-0", &["", "", "replica-priority 0\nmaxclients 50\ndatabases 1\nmin-replicas-to-write 5"]),
         fleet(lab, "large-backup", &["maxmemory 50mb", "maxmemory 50mb", "maxmemory 1gb\nappendonly yes"]),
         fleet(lab, "nat", &["", "bind 127.0.0.1 127.0.0.2\nreplica-announce-ip 127.0.0.2"]),
@@ -70,6 +75,14 @@ fn fleets(lab: &Lab) -> Vec<Group> {
         let mut mixed = fleet(lab, "mixed-releases", &["", ""]);
         mixed.members.push(Redis::start_program(lab, &newer, &[&source_of(&mixed.members[0])]));
         all.push(mixed);
+    }
+    if let Some(older) = release("6.2") {
+        // Each release lists these users in its own way.
+        let users =
+            "user shop on >shared ~* &* +@read +@write +@fast -@dangerous\nuser exporter on >shared +info +ping";
+        let primary = Redis::start_program(lab, &older, &[users]);
+        let replica = Redis::start(lab, &[&source_of(&primary), users]);
+        all.push(Group { name: "upgraded".to_owned(), members: vec![primary, replica] });
     }
     all
 }

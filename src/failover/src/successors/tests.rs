@@ -1,15 +1,15 @@
 use std::sync::Arc;
 
-use cfgserver_model::Member;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::testing::{ADDRESSES, group, member};
+use cfgserver_model::{InstanceUsers, Member};
 use cfgserver_state::State;
 
-use super::Harm::{FailsClients, RefusesWrites};
+use super::Harm::{FailsClients, LacksUsers, RefusesWrites};
 use super::*;
 
-/// Compares the only replica with its primary. Each has these words as lines of INFO, and as settings.
+/// Compares the only replica with its primary. Each has these words as lines of INFO, as settings, and as rules of the user `app`.
 fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
     let mut group = group();
     group.members.retain(|address, _| *address == ADDRESSES[0]);
@@ -27,7 +27,8 @@ fn differences(primary: &str, replica: &str, priority: u32) -> Vec<Difference> {
             let value = words.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix(':'));
             Reply::Array(Reply::bulks(value.into_iter().flat_map(|value| [name, value])))
         };
-        setups.insert(address, Arc::new(InstanceSetup::read(&InstanceSetup::NAMES.map(reply), None)));
+        let users = InstanceUsers::parse([format!("user app on #aa {words}").as_str()]);
+        setups.insert(address, Arc::new(InstanceSetup::read(&InstanceSetup::NAMES.map(reply), Some(users))));
     }
     compare(&State::default(), &group, &seen, &setups)
 }
@@ -51,6 +52,10 @@ fn a_difference_is_a_problem_only_if_the_present_clients_would_fail() {
         ("tls-port:1", "tls-port:0", "tls-port", Some(FailsClients)),
         ("tls-port:1 tls-replication:no", "tls-port:2 tls-replication:yes", "tls-replication", Some(FailsClients)),
         ("", "min_slaves_good_slaves:0", "min-replicas-to-write 1", Some(RefusesWrites)),
+        ("~* +@all", "~shop:* +@all", "app, so keys", Some(LacksUsers)),
+        ("redis_version:6.2.6 ~* &* +@all", "~* resetchannels +@all", "app, so channels", Some(LacksUsers)),
+        ("~* -@all +@read +@write", "~* +@all -@dangerous", "app that differ", None),
+        ("redis_version:6.2.6 ~* &* +@all", "~* &* +@all -@write", "their releases", None),
     ] {
         let found = differences(primary, replica, 100);
         assert!(matches!(&found[..], [one] if one.harm == harm && one.text.contains(word)), "{replica}: {found:?}");

@@ -8,51 +8,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::PasswordHash;
 
+mod rights;
+
+use rights::Rights;
+pub use rights::RightsDifference;
+
 /// Stored in place of password hashes for a user that needs no password.
 const NO_PASSWORD: &str = "nopass";
 
-/// The users that can authenticate to a Redis instance. `Debug` shows only their number.
+/// The enabled users of a Redis instance. `Debug` shows only their number.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceUsers(BTreeMap<String, User>);
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct User {
-    /// Password hashes, or [`NO_PASSWORD`].
+    /// Password hashes, or [`NO_PASSWORD`]. Empty for a user that can log in only by certificate.
     passwords: BTreeSet<String>,
-    /// The rules about commands, keys and channels.
-    rights: BTreeSet<String>,
+    rights: Rights,
 }
 
 impl User {
-    /// Whether the rules name any key or channel. Redis 6.2 grants all channels by default, so those count only with their commands.
-    fn reaches_data(&self) -> bool {
-        let is_pubsub = |rule: &str| ["+@all", "+@pubsub", "+publish", "+subscribe"].contains(&rule);
-        self.rights.iter().any(|rule| rule.starts_with(['~', '%']) || is_pubsub(rule))
-    }
-
-    fn looks_like_an_exporter(&self) -> bool {
-        let is_for_applications = |rule: &String| rule == "+set" || (rule.starts_with("+@") && rule != "+@connection");
-        self.rights.contains("+info") && !self.rights.iter().any(is_for_applications)
-    }
-
-    /// Whether the rules of `other` permit something that these may deny. Only the text is compared, so two
-    /// spellings of the same rights differ.
-    fn lacks_rights_of(&self, other: &Self) -> bool {
-        let has = |rule: &str| self.rights.contains(rule);
-        let has_all_commands = has("+@all") && !self.rights.iter().any(|rule| rule.starts_with('-'));
-        let is_granted = |rule: &String| match rule.chars().next() {
-            // Which categories a command has is not known here. These two have nearly all that applications send.
-            Some('+') => {
-                has(rule)
-                    || has_all_commands
-                    || (has("+@read") && has("+@write") && !other.rights.contains("+@write") && !rule.starts_with("+@"))
-            }
-            Some('~' | '%') => has(rule) || has("~*"),
-            Some('&') => has(rule) || has("&*"),
-            _ => true,
-        };
-        let is_extra_denial = |rule: &String| rule.starts_with('-') && rule != "-@all" && !other.rights.contains(rule);
-        !other.rights.iter().all(is_granted) || self.rights.iter().any(is_extra_denial)
+    fn accepts_a_password(&self) -> bool {
+        !self.passwords.is_empty()
     }
 }
 
@@ -73,10 +50,7 @@ impl InstanceUsers {
             let is_on = rules.split(' ').any(|rule| rule == "on");
             let passwords = rules.split(' ').filter(|rule| rule.starts_with('#') || *rule == NO_PASSWORD);
             let passwords: BTreeSet<String> = passwords.map(str::to_owned).collect();
-            let rights = rules.split(' ').map(|rule| rule.trim_matches(['(', ')']));
-            let rights = rights.filter(|rule| rule.starts_with(['+', '-', '~', '%', '&']));
-            let rights = rights.map(str::to_owned).collect();
-            (is_on && !passwords.is_empty()).then(|| (name.to_owned(), User { passwords, rights }))
+            is_on.then(|| (name.to_owned(), User { passwords, rights: Rights::parse(rules) }))
         };
         Self(lines.into_iter().filter_map(user).collect())
     }
@@ -87,12 +61,12 @@ impl InstanceUsers {
             "" => NO_PASSWORD.to_owned(),
             _ => format!("#{}", PasswordHash::of(password.as_bytes()).as_str()),
         };
-        Self::parse([format!("user {} on {rule}", Self::DEFAULT_USER).as_str()])
+        Self::parse([format!("user {} on {rule} ~* +@all", Self::DEFAULT_USER).as_str()])
     }
 
-    /// Whether this user exists and can authenticate.
+    /// Whether this user exists and accepts a password.
     pub fn has(&self, user: &str) -> bool {
-        self.0.contains_key(user)
+        self.0.get(user).is_some_and(User::accepts_a_password)
     }
 
     /// Whether the instance is known to reject this login. Dragonfly lists only the beginning of each hash.
@@ -118,7 +92,8 @@ impl InstanceUsers {
             let takes_any = |own: &BTreeSet<String>| own.contains(NO_PASSWORD) && *name != Self::DEFAULT_USER;
             own.is_some_and(|own| takes_any(own) || own.is_superset(&user.passwords))
         };
-        let lacking = other.0.iter().filter(move |user| !may_log_in(user));
+        let lacking =
+            other.0.iter().filter(|(_, user)| user.accepts_a_password()).filter(move |user| !may_log_in(user));
         lacking.map(|(name, _)| name.as_str())
     }
 
@@ -126,16 +101,16 @@ impl InstanceUsers {
     /// primary can use such a user. A password that was changed on only some instances must not pass for that.
     pub fn is_per_host(name: &str, instances: &[&Self]) -> bool {
         let users: Vec<&User> = instances.iter().filter_map(|instance| instance.0.get(name)).collect();
-        if name == Self::DEFAULT_USER || users.len() < instances.len() {
+        if name == Self::DEFAULT_USER || !instances.iter().all(|instance| instance.has(name)) {
             return false;
         }
-        if !users.iter().any(|user| user.reaches_data()) {
+        if !users.iter().any(|user| user.rights.reaches_data()) {
             return true;
         }
         let mut passwords = BTreeSet::new();
         let all_differ = users.iter().flat_map(|user| &user.passwords).all(|password| passwords.insert(password));
         // Two instances differ after a forgotten change too.
-        all_differ && (users.len() > 2 || users.iter().all(|user| user.looks_like_an_exporter()))
+        all_differ && (users.len() > 2 || users.iter().all(|user| user.rights.looks_like_an_exporter()))
     }
 
     /// Returns the users of `primary` whose clients could not log in here after a switch. `group` has all instances, these two included.
@@ -148,12 +123,17 @@ impl InstanceUsers {
         self.0.get(user) == other.0.get(user)
     }
 
-    /// Returns the users that exist here, but lack rights that they have in `other`. Each release lists the same rights in
-    /// its own way, so the result holds only for instances of one release.
-    pub fn with_fewer_rights<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
-        let is_restricted =
-            |(name, user): &(&String, &User)| self.0.get(*name).is_some_and(|own| own.lacks_rights_of(user));
-        other.0.iter().filter(is_restricted).map(|(name, _)| name.as_str())
+    /// Returns the users of `primary` whose rights differ here. A missing user counts only if it has no password, because
+    /// [`Self::missing_from`] returns the others.
+    pub fn rights_differences<'a>(&'a self, primary: &'a Self) -> impl Iterator<Item = (&'a str, RightsDifference)> {
+        primary.0.iter().filter_map(|(name, user)| {
+            let difference = match self.0.get(name) {
+                Some(own) => own.rights.difference_from(&user.rights)?,
+                None if user.accepts_a_password() => return None,
+                None => RightsDifference::Other,
+            };
+            Some((name.as_str(), difference))
+        })
     }
 }
 
@@ -179,26 +159,23 @@ mod tests {
         assert_eq!(lacks(&[all[0], "user app on #aa ~* +@all"]), ["app"], "one password is unknown");
         assert_eq!(lacks(&["user default on #ee ~* +@all", all[1]]), ["default"]);
         assert_eq!(lacks(&[all[0], "user app on nopass ~* +@all"]), [""; 0]);
-        assert_eq!(format!("{primary:?}"), "Logins(2)");
+        assert_eq!(format!("{primary:?}"), "Logins(3)");
     }
 
     #[test]
-    fn a_user_has_fewer_rights_if_a_grant_is_missing_or_a_denial_is_added() {
-        let users = |rules: &str| InstanceUsers::parse([format!("user app on #aa {rules}").as_str()]);
-        for (primary, replica, has_fewer) in [
-            ("~* &* +@all", "~* &* +@all -@write", true),
-            ("~* -@all +get +set", "~* -@all +set +get", false),
-            ("~* -@all +psync +replconf", "~* -@all +psync", true),
-            ("~* +@all", "~shop:* +@all", true),
-            ("~a +@all (~b +get)", "~a +@all", true),
-            ("~* &* +@all", "~* resetchannels +@all", true),
-            ("~shop:* &news -@all +@read", "~* &* +@all", false),
-            ("~* +@all -@dangerous", "~* +@all", false),
-            ("~* +@all -@dangerous +info", "~* +@all -@dangerous", true),
-        ] {
-            let (own, other) = (users(replica), users(primary));
-            assert_eq!(own.with_fewer_rights(&other).count() > 0, has_fewer, "{primary} | {replica}");
-        }
+    fn a_missing_user_without_a_password_is_a_difference_of_rights() {
+        let primary = InstanceUsers::parse(["user certified on ~* &* +@all", "user shop on #aa ~* &* +@all"]);
+        let replica = InstanceUsers::default();
+        assert_eq!(replica.rights_differences(&primary).collect::<Vec<_>>(), [("certified", RightsDifference::Other)]);
+        assert_eq!(replica.missing_from(&primary).collect::<Vec<_>>(), ["shop"]);
+        assert!(!primary.has("certified"));
+    }
+
+    #[test]
+    fn an_instance_without_acls_grants_everything() {
+        let old = InstanceUsers::with_password("");
+        let new = InstanceUsers::parse(["user default on nopass ~* &* +@all"]);
+        assert_eq!(old.rights_differences(&new).count(), 0);
     }
 
     #[test]

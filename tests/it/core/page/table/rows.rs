@@ -322,13 +322,13 @@ pub(super) const INCIDENTS: &[Incident] = &[
         remedy: |scene| set(scene.replica(), "maxmemory", "0"),
     },
     Incident {
-        name: "user that may not write on the replica",
+        name: "user that lacks keys on the replica",
         start: |lab| Some(Scene::start(lab, 1, &["user shop on >secret ~* +@all"])),
-        accident: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "-@write"]),
+        accident: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "resetkeys", "~cart:*"]),
         kind: "missing-users",
         words: &["fewer rights than the primary to shop", "ACL SETUSER"],
         on_page: "fewer rights than the primary",
-        remedy: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "+@all"]),
+        remedy: |scene| _ = scene.replica().call(&["ACL", "SETUSER", "shop", "allkeys"]),
     },
     Incident {
         name: "user on the primary only",
