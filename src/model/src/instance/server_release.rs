@@ -10,8 +10,8 @@ pub struct ServerRelease {
     version: String,
 }
 
-/// Products with their own version numbers and RDB formats. Others, such as Dragonfly, report the
-/// Redis release that they are compatible with.
+/// Products with their own version numbers and RDB formats. Others pass for Redis: Dragonfly reports the
+/// release that it is compatible with, and KeyDB its own number, such as 6.3.4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Product {
     #[default]
@@ -89,10 +89,10 @@ impl ServerRelease {
         self.is_at_least((7, 0), (0, 0))
     }
 
-    /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7.
+    /// Whether `min-replicas-to-write` also stops scripts from writing: since Redis 6.2.7. There is no Redis 6.3: that is KeyDB, whose
+    /// scripts ignore the setting.
     pub fn applies_minimum_to_scripts(&self) -> bool {
-        let patch = self.version().split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok());
-        self.product == Product::Valkey || (self.numbers().unwrap_or_default(), patch) >= ((6, 2), Some(7))
+        self.is_at_least((7, 0), (0, 0)) || self.patch_of_redis_6_2().is_some_and(|patch| patch >= 7)
     }
 
     /// Whether a Redis Cluster node can be elected immediately after its shard's previous election.
@@ -102,8 +102,14 @@ impl ServerRelease {
 
     /// Whether a Redis Cluster primary that has handed over keeps its clients paused for ten seconds.
     pub fn stays_paused_after_switchover(&self) -> bool {
-        let patch = self.version.strip_prefix("6.2.").and_then(|patch| patch.parse::<u32>().ok());
-        self.product == Product::Redis && patch.is_some_and(|patch| patch < 8)
+        self.patch_of_redis_6_2().is_some_and(|patch| patch < 8)
+    }
+
+    fn patch_of_redis_6_2(&self) -> Option<u32> {
+        if self.product != Product::Redis {
+            return None;
+        }
+        self.version.strip_prefix("6.2.")?.parse().ok()
     }
 
     /// Returns the release's protocol for atomic slot migration, if it has one.
@@ -322,6 +328,15 @@ mod tests {
             ("x", false),
         ] {
             assert_eq!(release(text).supports_write_pause(), pauses, "{text}");
+        }
+    }
+
+    #[test]
+    fn scripts_ignore_the_minimum_of_replicas_before_redis_6_2_7_and_on_keydb() {
+        for (text, applies) in
+            [("6.0.20", false), ("6.2.6", false), ("6.2.7", true), ("6.3.4", false), ("7.0.0", true), ("v7.2.5", true)]
+        {
+            assert_eq!(release(text).applies_minimum_to_scripts(), applies, "{text}");
         }
     }
 

@@ -87,7 +87,7 @@ fn about_confirmed_writes(group: &Group, seen: &dyn Sightings) -> impl Iterator<
     let primary = seen.sighting(group.id, group.primary).and_then(|seen| seen.last_info);
     let scripts = primary.filter(|info| !info.release.applies_minimum_to_scripts()).map(|info| {
         format!(
-            "the primary runs {}: before Redis 6.2.7, scripts keep writing to an isolated primary",
+            "the primary runs {}: on KeyDB and before Redis 6.2.7, scripts keep writing to an isolated primary",
             info.release.label()
         )
     });
