@@ -1,6 +1,7 @@
 //! A group's last change of primary. Unlike the history it names no operator, so every client that may read the status gets it.
 
 use cfgserver_model::{DurationMs, Group, Timestamp};
+use cfgserver_state::HistoryEvent;
 use serde::{Deserialize, Serialize};
 
 use super::StatusInput;
@@ -15,15 +16,22 @@ pub struct LastSwitch {
     pub from: String,
     /// Whether the nodes failed over, rather than an operator, maintenance, another tool or a change of address.
     pub automatic: bool,
+    /// The time from the start of the switch to the promotion, as in the history.
+    pub promoted_ms: Option<DurationMs>,
 }
 
 impl LastSwitch {
     pub(super) fn of(sources: &StatusInput<'_>, group: &Group) -> Option<Self> {
         let switch = group.switches.last()?;
+        let promoted_ms = match sources.state.history().get(switch.revision).map(|record| &record.what) {
+            Some(HistoryEvent::Switched(record)) => record.promoted_ms,
+            _ => None,
+        };
         Some(Self {
             at_ms: Timestamp(sources.times.wall.0.saturating_sub(ago_ms(sources, switch.at))),
             from: switch.from.to_string(),
             automatic: switch.automatic,
+            promoted_ms,
         })
     }
 }

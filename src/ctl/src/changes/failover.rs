@@ -46,7 +46,8 @@ Exit codes: 0 the group has a new primary, 1 refused or failed, 64 invalid comma
 
 pub const SWITCHOVER_HELP: &str = "\
 Lets the primary hand over to a replica, without losing writes. If a primary that counts as up cannot hand over, nothing changes, with or
-without --yes. A primary that is down is replaced as by cfgserver failover.
+without --yes. A primary that is down is replaced as by cfgserver failover. The command asks for confirmation in that case, and after a
+warning about the replica or the proxies.
 
   cfgserver switchover orders-1 --check
   cfgserver switchover orders-1 --to 10.0.0.7:6379
@@ -67,7 +68,7 @@ pub struct FailoverOptions {
     /// Dry run: show what would happen
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
-    /// Skip the confirmation prompt for a primary that cannot hand over, and whose last writes may be lost
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
     /// Print the result as JSON
@@ -567,6 +568,12 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
     )
 }
 
+/// Returns how long the promotion took that has replaced the primary of `before`. Most are over long before the first poll.
+async fn recorded_duration(before: &GroupStatus, nodes: &ClusterClient) -> Option<DurationMs> {
+    let now = read_status(nodes, &before.name).await.ok()?;
+    now.last_switch.filter(|switch| switch.from == before.condition.primary)?.promoted_ms
+}
+
 /// Waits until the group has a new primary, or the failover is aborted or times out.
 async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &ClusterClient) -> anyhow::Result<Outcome> {
     let clock = Clock::start();
@@ -585,7 +592,8 @@ async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Cluster
             let may_be_reinstated = target.map_or(may_keep_its_primary(group), |row| row.is_primary);
             let is_reinstated = may_be_reinstated && !is_promoting && !is_aborted;
             if now != group.condition.primary || is_master && is_reinstated {
-                return Ok(Outcome::Switched { primary: now, after_ms: passed_ms });
+                let after_ms = recorded_duration(group, nodes).await.unwrap_or(passed_ms);
+                return Ok(Outcome::Switched { primary: now, after_ms });
             }
             let goes_on = master.get("failover-state").is_some();
             is_open |= goes_on;

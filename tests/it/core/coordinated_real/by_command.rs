@@ -22,6 +22,9 @@ fn an_operator_moves_a_primary_and_is_asked_where_writes_may_be_lost() {
     let (code, text) = run(node, &["failover", "alpha"]);
     assert!(code == 0 && text.contains("is the primary of alpha"), "{code}: {text}");
     assert_ne!(primary(), first);
+    let (_, duration) = text.trim_end().trim_end_matches('.').rsplit_once(", after ").unwrap();
+    let history = run(node, &["history", "alpha"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(history.contains(&format!("promoted after {duration}")), "{text}{history}");
 
     wait_until("the other one follows", SOON, || run(node, &["failover", "alpha", "--check"]).0 == 0);
     assert!(node.call(&["SENTINEL", "SET", "alpha", "failover", "off"]).is_ok());
