@@ -8,7 +8,7 @@ use cfgserver_model::Address;
 use clap::Args;
 
 use crate::log_args::LogArgs;
-use crate::nodes::{NodesArgs, nodes_of_service};
+use crate::nodes::{NodesArgs, node_option_of_service, nodes_of_service};
 use crate::run::run_keeper;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
@@ -24,6 +24,7 @@ the leader points the replicas in other regions at it. After a network partition
 Manual: docs/multi-region/keeper.md";
 
 #[derive(Debug, Args)]
+#[command(mut_arg("node", node_option_of_service))]
 pub(super) struct KeeperArgs {
     /// Address to listen on for replicas in other regions
     #[arg(long, value_name = "IP:PORT")]

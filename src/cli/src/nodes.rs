@@ -41,6 +41,11 @@ pub(super) struct NodesArgs {
     pub(super) tls: TlsArgs,
 }
 
+/// Corrects the help of `--node` for the commands that use [`nodes_of_service`].
+pub(super) fn node_option_of_service(option: clap::Arg) -> clap::Arg {
+    option.help("Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]")
+}
+
 impl NodesArgs {
     /// Takes the nodes, the credentials and the TLS options from the file, each unless the operator has given any of them.
     fn complete_from(&mut self, file: ClientFile, has_nodes: bool, has_login: bool) {

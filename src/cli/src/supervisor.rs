@@ -12,7 +12,7 @@ use tokio::runtime;
 
 use crate::import::PrefixedEnv;
 use crate::log_args::LogArgs;
-use crate::nodes::{NODES, NodesArgs, nodes_of_service};
+use crate::nodes::{NODES, NodesArgs, node_option_of_service, nodes_of_service};
 use crate::run::run_service;
 use crate::{BoundedInt, EnvVars, Invocation, UsageError};
 
@@ -26,6 +26,7 @@ Other signals and the exit code of Redis are passed on.
 Manual: docs/start/containers.md";
 
 #[derive(Debug, Args)]
+#[command(mut_arg("node", node_option_of_service))]
 pub(super) struct RunArgs {
     /// Group that the instance belongs to
     #[arg(value_name = "GROUP", value_parser = |name: &str| GroupName::new(name))]
