@@ -262,8 +262,14 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
         _ => 0,
     });
     let leaving: u64 = leaving.sum();
+    let adds_instances = |change: &FleetPlanLine| matches!(change, FleetPlanLine::ChangeInstances { joining, .. } if !joining.is_empty());
+    if plan.changes.iter().any(adds_instances) {
+        lines.push(
+            "New instances sync from a replica if possible. Otherwise the primary forks, which takes memory."
+                .to_owned(),
+        );
+    }
     if leaving > 0 {
-        lines.push("New instances sync from replicas, so that no primary runs out of memory.".to_owned());
         let instances = count_with_verb(leaving, "old instance", ["keeps its", "keep their"]);
         lines.push(format!("{instances} memory until stopped (cfgserver status unused)."));
     }

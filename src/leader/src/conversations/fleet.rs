@@ -142,7 +142,7 @@ fn make_plan(
         };
         InstancePlanInfo {
             settings: replies.settings.get(&address).cloned().or_else(known),
-            memory: memory.filter(|memory| memory.used > 0).map(|memory| (memory.used, memory.limit)),
+            memory: memory.filter(|memory| memory.used > 0),
             info: sighting.raw_info,
             foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
@@ -228,7 +228,7 @@ async fn ask_cluster_nodes(
         context.redis_settings().put(address, settings.clone(), context.now());
         let info = context.links().ask(login, vec![resp::request(["INFO"])], QUERY_TIMEOUT).await;
         let info = info.unwrap_or_default().pop();
-        let memory = read_info(info.as_ref()).ok().map(|info| (info.memory.used, info.memory.limit));
+        let memory = read_info(info.as_ref()).ok().map(|info| info.memory);
         let found = InstancePlanInfo {
             settings: Some(settings),
             memory,

@@ -7,8 +7,10 @@ use cfgserver_model::redis_settings::{
     self, DISRUPTIVE_SETTINGS, RedisSetting, SettingDisruption, SettingSideEffect, disruptions, info_of_new_group,
     new_disruptions,
 };
-use cfgserver_model::text::{count, count_are, count_with_verb, shell};
-use cfgserver_model::{Address, CachedInfo, Group, GroupName, RedisCluster, SettingOverrides, ValueChange};
+use cfgserver_model::text::{count, count_are, count_with_verb, data_size, shell};
+use cfgserver_model::{
+    Address, CachedInfo, Group, GroupName, MemorySizes, RedisCluster, SettingOverrides, ValueChange,
+};
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::{RolloutOptions, SettingSource, State};
 
@@ -28,8 +30,7 @@ const FULL_PERCENT: u64 = 95;
 #[derive(Clone, Debug, Default)]
 pub struct InstancePlanInfo {
     pub settings: Option<ObservedSettings>,
-    /// Used memory and memory limit, in bytes. A limit of 0 means unlimited.
-    pub memory: Option<(u64, u64)>,
+    pub memory: Option<MemorySizes>,
     /// The text of the instance's last INFO.
     pub info: Option<CachedInfo>,
     /// A foreign Sentinel that monitors the instance's group.
@@ -180,6 +181,8 @@ struct RolloutWarnings {
     stops: BTreeMap<SettingDisruption, BTreeSet<GroupName>>,
     deleting: u64,
     refusing: u64,
+    /// The memory of the host, for each instance whose `maxmemory` would be higher.
+    small_hosts: Vec<u64>,
     silent: Vec<Address>,
     left_alone: BTreeMap<String, u64>,
     unsaved: u64,
@@ -420,7 +423,7 @@ impl RolloutWarnings {
         }
     }
 
-    /// Counts an instance that would evict keys or refuse writes because of the change.
+    /// Counts an instance that would evict keys or refuse writes after the change, or could outgrow its host.
     fn note_memory(
         &mut self,
         info: &InstancePlanInfo,
@@ -428,12 +431,15 @@ impl RolloutWarnings {
         wanted: &DesiredSettings,
         mut changed: impl Iterator<Item = &'static RedisSetting>,
     ) {
-        let Some((used, limit)) = info.memory else { return };
+        let Some(MemorySizes { used, limit, installed, .. }) = info.memory else { return };
         if !changed.any(|setting| setting.effect == SettingSideEffect::DeletesKeys) {
             return;
         }
         let then = |name: &str| wanted.get(name).map(String::as_str).or(seen.value(name)).unwrap_or_default();
         let limit = then("maxmemory").parse().unwrap_or(limit);
+        if installed > 0 && limit > installed {
+            self.small_hosts.push(installed);
+        }
         if limit == 0 || used / FULL_PERCENT < limit / 100 {
             return;
         }
@@ -465,6 +471,13 @@ impl RolloutWarnings {
         if self.refusing > 0 {
             let line = format!("{}: writes will be refused once it is reached.", use_much(self.refusing));
             mind.push(line);
+        }
+        if let Some(smallest) = self.small_hosts.iter().min() {
+            mind.push(format!(
+                "{} a maxmemory above the host's memory, such as {}: Redis may be killed before it reaches that limit.",
+                count_with_verb(self.small_hosts.len() as u64, "instance", ["gets", "get"]),
+                data_size(*smallest)
+            ));
         }
         if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {
             let pool = self.changing.iter().find_map(|group| after.pools_of(group).first());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, to_toml};
 use cfgserver_maintenance::fleet::InstancePlanInfo;
 use cfgserver_maintenance::rollout::ObservedSettings;
+use cfgserver_model::MemorySizes;
 use cfgserver_state::{Command, FleetChange, RolloutStage, RolloutUpdate};
 
 use super::plans::{Cluster, request};
@@ -37,7 +38,12 @@ fn answered(cluster: &mut Cluster, full: usize) {
                     value("maxmemory"),
                     value("maxmemory-policy"),
                 ]))),
-                memory: Some((if is_full { gib - 1 } else { gib / 2 }, gib)),
+                memory: Some(MemorySizes {
+                    used: if is_full { gib - 1 } else { gib / 2 },
+                    limit: gib,
+                    installed: 24 * gib,
+                    ..MemorySizes::default()
+                }),
                 ..InstancePlanInfo::default()
             };
             cluster.instances.insert(*address, info);
@@ -65,6 +71,18 @@ fn a_plan_says_which_instances_change_and_what_that_costs() {
         assert!(text.contains(line), "{line}\n{text}");
     }
     assert!(change.rollout.is_some());
+}
+
+#[test]
+fn a_plan_warns_of_a_maxmemory_above_the_memory_of_the_host() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&fleet("noeviction"));
+    answered(&mut cluster, 0);
+    for (limit, warns) in [("96gb", true), ("16gb", false)] {
+        let (plan, _) = cluster.plan(&request(&fleet("noeviction").replace("1gb", limit)));
+        let text = show_plan(&plan, "fleet.toml", PlanDetail::Short);
+        assert_eq!(text.contains("400 instances get a maxmemory above the host's memory, such as 24"), warns, "{text}");
+    }
 }
 
 #[test]
