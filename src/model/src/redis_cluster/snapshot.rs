@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::{
-    Address, ClusterNodeId, ClusterNodeReport, DurationMs, FailureFlag, InstanceInfo, Instant, NodeLine, NotableSlots,
-    Role, RunId, ShardNumber, Slots, StreamHistory,
+    Address, ClusterNodeId, ClusterNodeReport, ClusterView, DurationMs, FailureFlag, InstanceInfo, Instant, NodeLine,
+    NotableSlots, Role, RunId, ShardNumber, Slots, StreamHistory,
 };
 
 /// The observed topology and health of a Redis Cluster at one moment.
@@ -176,6 +176,15 @@ impl RedisClusterSnapshot {
     /// Returns the nodes that are up, with their replies.
     pub fn reachable_nodes(&self) -> impl Iterator<Item = (&ObservedClusterNode, &ClusterNodeReport)> {
         self.nodes.values().filter_map(|node| Some((node, node.report()?)))
+    }
+
+    /// Returns the slots that a reachable node claims, and that `view` attributes to another node or to none.
+    pub fn misattributed_slots(&self, view: &ClusterView) -> Slots {
+        let unknown: Vec<Slots> = self
+            .reachable_nodes()
+            .filter_map(|(_, owner)| Some(owner.view.own.slots.without(&view.line(&owner.view.id)?.slots)))
+            .collect();
+        Slots::union(&unknown)
     }
 
     pub fn primary(&self, shard: ShardNumber) -> Option<(&ClusterNodeId, &ObservedClusterNode)> {

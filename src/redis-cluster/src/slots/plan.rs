@@ -145,7 +145,10 @@ impl<'a> SlotPlanner<'a> {
             }
         }
         let measure = match goal {
-            SlotGoal::Even(measure) => measure,
+            SlotGoal::Even(measure) => {
+                self.describe_unused_primaries();
+                measure
+            }
             _ => self.shape(&mut owners).map(|()| BalanceMetric::Memory)?,
         };
         match needs_sizes(input, self.work) {
@@ -203,6 +206,26 @@ impl<'a> SlotPlanner<'a> {
             self.say("warning", "with fewer than 3 shards, Redis cannot fail over a dead primary".to_owned());
         }
         Ok(())
+    }
+
+    /// Names the primaries without slots, which an operator has usually added in order to reshard onto them.
+    fn describe_unused_primaries(&mut self) {
+        let picture = self.input.snapshot;
+        let unused: Vec<String> = picture
+            .reachable_nodes()
+            .filter(|(node, report)| node.shard.is_none() && report.view.own.primary.is_none())
+            .map(|(node, _)| node.address.to_string())
+            .collect();
+        if unused.is_empty() {
+            return;
+        }
+        let text = format!(
+            "{}: a primary without slots gets none here. Set shards = {} for {} in the fleet file, and run cfgserver apply",
+            unused.join(", "),
+            picture.shards.len() + 1,
+            self.input.cluster.name
+        );
+        self.say("unused", text);
     }
 
     fn describe_nodes(&mut self) {

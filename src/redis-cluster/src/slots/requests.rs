@@ -27,12 +27,16 @@ pub struct SlotFindings {
     pub error: Option<String>,
 }
 
-/// Returns the slots that `close` handles: open, disputed, or unowned but still assigned in some
+/// Returns the slots that `close` handles: open, disputed, misattributed by a primary, or unowned but still assigned in some
 /// node's view. Other unowned slots have lost their data, and are left to an operator.
 pub fn unsettled_slots(picture: &RedisClusterSnapshot) -> Slots {
     let lines = picture.reachable_nodes().flat_map(|(_, answers)| answers.view.lines());
     let named = Slots::union(lines.map(|(_, line)| &line.slots));
-    Slots::union([&picture.open, &picture.disputed, &picture.uncovered.intersection(&named)])
+    let primaries = picture.primaries().filter_map(|(.., node)| node.report());
+    let misattributed: Vec<Slots> = primaries.map(|report| picture.misattributed_slots(&report.view)).collect();
+    Slots::union(
+        [&picture.open, &picture.disputed, &picture.uncovered.intersection(&named)].into_iter().chain(&misattributed),
+    )
 }
 
 pub(crate) fn close(check: &mut ClusterPreflight<'_>, keep: Option<Address>, found: &SlotFindings) {

@@ -6,7 +6,9 @@ use cfgserver_model::{
 };
 
 use super::level::{AIM_PERCENT, SlotOwners};
-use super::{NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots};
+use super::{
+    NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots, unsettled_slots,
+};
 use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
 use crate::{ClusterDecision, next_step};
 
@@ -166,6 +168,7 @@ fn evicting(bench: &mut MockCluster, node: u8, limit: u64) {
 #[rustfmt::skip]
 const PLANS: &[ClusterTestCase] = &[
     ("a resharding", |_| {}, "memory    fullest shard 14.6 MiB, emptiest 4.8 MiB; then 9.0 MiB and 8.3 MiB; slots     19.. move with 5.6 MiB in 2 steps: about .., key by key;.."),
+    ("a primary without slots", |b| b.meet(7), "unused    h3:7007: a primary without slots gets none here. Set shards = 4 for carts ..; memory .."),
     ("atomic", |b| atomically(b, &ServerRelease::valkey("9.0.1")), "..atomically; writes to them wait up to 0.2 s, 2 times"),
     ("a module of Valkey", |b| { atomically(b, &ServerRelease::valkey("9.0.1")); b.info(2).module_blocks_atomic_migration = true }, "..1 atomically and the others key by key;.."),
     ("databases of Valkey", |b| { atomically(b, &ServerRelease::valkey("9.0.1")); b.answers(2).settings.databases = Some(2) }, "..1 atomically and the others key by key.."),
@@ -209,6 +212,18 @@ fn a_plan_shows_its_cost_or_what_speaks_against_it() {
             None => planned.lines.join("; "),
         }
     });
+}
+
+#[rustfmt::skip]
+const UNSETTLED: &[ClusterTestCase] = &[
+    ("all agree", |_| {}, "0"),
+    ("a primary names another owner", |b| { let line = b.peer_line(2, 1); line.slots = line.slots.without(&Slots::of([7])) }, "1"),
+    ("a replica, which takes no SETSLOT", |b| b.peer_line(5, 1).slots = Slots::default(), "0"),
+];
+
+#[test]
+fn close_tells_a_primary_the_owner_that_it_has_missed() {
+    check(UNSETTLED, |bench| unsettled_slots(bench.scene().snapshot).count().to_string());
 }
 
 #[test]

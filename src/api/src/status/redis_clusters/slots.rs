@@ -116,11 +116,20 @@ impl Findings<'_> {
                 false => self.note(Kind::ClusterSlotsOpen, slots(&open), format!("open at {nodes}")),
             }
         }
-        let first = picture.disagreeing.first().and_then(|id| picture.nodes.get(id));
+        let disagreeing = picture.disagreeing.iter().filter_map(|id| picture.nodes.get(id));
+        // A primary comes first, because `close` can correct it.
+        let first = disagreeing.min_by_key(|node| node.slots.is_empty());
         if let Some(first) = first.filter(|_| picture.disagree_ms >= PASSING_MS && passing.is_empty()) {
             let (what, since) = (count(picture.disagreeing.len() as u64, "node"), format_duration(picture.disagree_ms));
-            let text =
+            let mut text =
                 format!("in disagreement with the others about slots or nodes for {since}, such as {}", first.address);
+            let wrong = first.report().map(|report| picture.misattributed_slots(&report.view)).unwrap_or_default();
+            if !wrong.is_empty() {
+                text += &format!(", which does not know the owner of {}", slots(&wrong));
+                if !first.slots.is_empty() {
+                    text += &format!(": cfgserver redis-cluster close {}", shell::operand(name));
+                }
+            }
             self.problem(Kind::ClusterNodesDisagree, what, text);
         }
     }
