@@ -29,7 +29,7 @@ mod watch;
 pub use balance::{BalancePlan, BalanceRow, check_balance, spread_shards};
 pub use check::check_drain;
 use document::drain_rows;
-pub use document::{DrainPhase, DrainRow, PlannedRow, PlannedStatus, STUCK_AFTER_MS, pause_notice};
+pub use document::{DrainPhase, DrainRow, FailbackRow, PlannedRow, PlannedStatus, STUCK_AFTER_MS, pause_notice};
 pub use instance_changes::{
     AccessConfig, AccessSetup, JoinRequirements, JoinTarget, JoiningInstanceInfo, JoiningInstances, MembersPhase,
     MembersRow, MembershipBlockers, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary,

@@ -25,6 +25,9 @@ pub struct Drain {
     /// Allow primaries older than Redis 6.2 to lose their last writes when they move.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub write_loss: bool,
+    /// Only an operator ends the drain. Restarted instances do not, because a package upgrade restarts them before the reboot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub until_undrain: bool,
     /// Proxies that no step waits for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ignored_proxies: BTreeSet<String>,

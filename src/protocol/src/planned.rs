@@ -62,6 +62,9 @@ pub struct DrainRequest {
     pub full_copies: bool,
     /// Whether to accept that Redis before 6.2 may lose its last writes.
     pub write_loss: bool,
+    /// Whether the drain continues after the instances have restarted, until an operator ends it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub until_undrain: bool,
     /// Proxies that the drain does not wait for.
     pub ignored_proxies: BTreeSet<String>,
 }

@@ -43,7 +43,7 @@ pub use hosts::{ClusterSnapshotLookup, HostShards};
 pub use input::ClusterInput;
 pub use losses::{dropped_keys, record_migration_loss};
 pub use next_step::{ClusterDecision, ClusterOrder, ClusterStep, OrderKind, next_step};
-pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates};
+pub use primary::{ShardMovePurpose, describe_blockers, ranked_candidates, stays_away};
 pub use recent_sizes::RecentSizes;
 pub use recovery::{UnreachableReports, misdirected_replicas, readdressed_nodes};
 pub use requests::{ClusterPlan, check_request, way_out};

@@ -352,17 +352,27 @@ pub(super) fn follow_up(input: &ClusterInput<'_>, moving: &ShardMove, was_ordere
 /// Removes placement goals that are fulfilled, or never will be.
 pub(super) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
-    // While some slots have no owner, a node can wrongly appear to have left its shard.
-    let has_left = |shard: ShardNumber, id: &ClusterNodeId| {
-        picture.uncovered.is_empty() && picture.nodes.get(id).is_none_or(|node| node.shard != Some(shard))
-    };
     work.wishes.retain(|shard, wish| {
-        !picture.is_primary(&wish.to) && !has_left(*shard, &wish.to) && wish.until > input.times.log
+        !picture.is_primary(&wish.to) && !has_left(input, *shard, &wish.to) && wish.until > input.times.log
     });
     work.taken.retain(|shard, id| {
         let drain = input.cluster.nodes.get(id).and_then(|node| input.state.drain(node.address.ip));
-        let stays_away =
-            || picture.is_primary(id) || lasting_fault(input, *shard, id, ShardMovePurpose::Stay).is_some();
-        !has_left(*shard, id) && drain.is_some_and(|drain| drain.is_active() || !stays_away())
+        let may_return = || !picture.is_primary(id) && stays_away(input, *shard, id).is_none();
+        !has_left(input, *shard, id) && drain.is_some_and(|drain| drain.is_active() || may_return())
     });
+}
+
+/// Returns why a shard's primary is not moved back to this node after a drain.
+pub fn stays_away(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<String> {
+    if has_left(input, shard, id) {
+        return Some("the node has left the shard".to_owned());
+    }
+    let address = input.snapshot.nodes.get(id)?.address;
+    lasting_fault(input, shard, id, ShardMovePurpose::Stay).map(|why| format!("{address} {why}"))
+}
+
+fn has_left(input: &ClusterInput<'_>, shard: ShardNumber, id: &ClusterNodeId) -> bool {
+    let picture = input.snapshot;
+    // While some slots have no owner, a node can wrongly appear to have left its shard.
+    picture.uncovered.is_empty() && picture.nodes.get(id).is_none_or(|node| node.shard != Some(shard))
 }

@@ -260,6 +260,7 @@ impl MockCluster {
             reason: "".into(),
             partly: true,
             write_loss: false,
+            until_undrain: false,
             ignored_proxies: BTreeSet::new(),
             copies: BTreeMap::new(),
         }));

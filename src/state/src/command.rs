@@ -18,6 +18,7 @@ use super::redis_clusters::RedisClusterChange;
 use crate::relocate::Relocation;
 use crate::{
     CREDENTIALS_LEVEL, CredentialsUpdates, FleetChange, JoinedChange, PlannedWorkChange, RolloutUpdate, SharedSetting,
+    UNTIL_UNDRAIN_LEVEL,
 };
 
 /// Clock skew between nodes that is still considered normal.
@@ -90,6 +91,7 @@ impl Entry {
 /// | 11 | `busy-down-after-milliseconds`, `config-rewrite`, [`Command::Rewritten`], [`Command::Supervised`] |
 /// | 12 | [`Member::missed`], [`Member::cutoff`], `partition-pause`, [`SharedSetting::Close`], [`SharedSetting::TrustLocal`], `migrate-atomically`, losses of slots |
 /// | 12 | [`Command::SetCredentials`], [`Command::NoteInstances`] |
+/// | 12 | [`Drain::until_undrain`](cfgserver_model::Drain::until_undrain) |
 pub const LEVEL: u32 = 12;
 /// Feature level of the oldest release that may share a cluster with this one. The leader raises a lower level to this one
 /// before it commits any other change.
@@ -448,6 +450,7 @@ impl Command {
             Self::Nodes { .. } | Self::Found { .. } | Self::Raise { .. } => return 1,
             Self::RedisCluster { change, .. } => Some(change.level()),
             Self::ApplyFleet { change } => Some(change.level()),
+            Self::Planned { change: PlannedWorkChange::Drain(new) } if new.until_undrain => Some(UNTIL_UNDRAIN_LEVEL),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {
                 settings.iter().map(settings::level).max()
             }

@@ -87,7 +87,7 @@ pub use joined::{AppliedJoined, JoinedChange};
 pub use members::{DesiredMembers, MembersChange};
 pub use message_pack::{decode_exact, encode_after, pack};
 pub use outcome::{ApplyOutput, CommandOutcome, DirtyRecords, Rejection};
-pub use planned::{NewDrain, PlannedWorkChange};
+pub use planned::{NewDrain, PlannedWorkChange, UNTIL_UNDRAIN_LEVEL};
 pub use record::{RecordError, StateRecord};
 pub use redis_clusters::{AppliedRedisCluster, MIGRATION_SAFETY_LEVEL, RedisClusterChange, ShardGoalUpdates};
 pub use regions::Regions;

@@ -20,6 +20,9 @@ use super::redis_clusters::{self, ShardGoalUpdates};
 use crate::apply::ApplyContext;
 use crate::{MembersChange, Regions, Rejection, SplitChange, members, splits};
 
+/// Feature level from which nodes store [`Drain::until_undrain`].
+pub const UNTIL_UNDRAIN_LEVEL: u32 = 12;
+
 /// A change to the replicated record of planned work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -27,7 +30,7 @@ pub enum PlannedWorkChange {
     /// `CFG CHANGES PAUSE` and `RESUME`
     Switch(PlannedWorkMode),
     /// Starts draining hosts, all or none. For a host that is already drained, these parameters
-    /// replace the old ones.
+    /// replace the old ones, except that `until_undrain` and the ignored proxies stay.
     Drain(Box<NewDrain>),
     /// No primary is left on the host: it may be rebooted.
     HostReady {
@@ -106,6 +109,9 @@ pub struct NewDrain {
     /// See [`Drain::write_loss`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub write_loss: bool,
+    /// See [`Drain::until_undrain`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub until_undrain: bool,
     /// See [`Drain::ignored_proxies`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ignored_proxies: BTreeSet<String>,
@@ -259,6 +265,8 @@ fn begin(change: &mut ApplyContext<'_>, new: &NewDrain) -> Result<(), Rejection>
         }
         let mut ignored_proxies = new.ignored_proxies.clone();
         ignored_proxies.extend(known.iter().flat_map(|drain| drain.ignored_proxies.clone()));
+        // A second drain of the host must not let the primaries return before the reboot that the first one is for.
+        let until_undrain = new.until_undrain || known.as_ref().is_some_and(|drain| drain.until_undrain);
         let drain = Drain {
             version: change.revision,
             since: known.map_or(change.now(), |drain| drain.since),
@@ -267,6 +275,7 @@ fn begin(change: &mut ApplyContext<'_>, new: &NewDrain) -> Result<(), Rejection>
             stage: DrainStage::Moving,
             partly: new.partly,
             write_loss: new.write_loss,
+            until_undrain,
             ignored_proxies,
             primaries,
         };

@@ -54,6 +54,27 @@ fn a_host_is_drained_rebooted_and_gets_its_primaries_back() {
 }
 
 #[test]
+fn restarted_nodes_do_not_end_a_drain_until_undrain() {
+    let Some(lab) = Lab::open() else { return };
+    let mut shards = Shards::start(&lab, Path::new("redis-server"), &[&[1, 2], &[3, 4], &[5, 6]], &[]);
+    let node = watcher(&lab, &shards, "");
+    let drained = host(1).to_string();
+    expect(&node, &["drain", &drained, "--for", "1h", "--until-undrain", "--yes"], 0, "After the reboot");
+
+    shards.servers[0].kill();
+    wait_finding(&node, "cluster-node-drained", &shards.servers[0].name());
+    shards.servers[0].restart();
+    wait_until("the node is in sync", FAILOVER, || shards.servers[0].says(&["INFO"], "master_link_status:up"));
+    // Any other drain would have ended within a few polls of the cluster.
+    std::thread::sleep(Duration::from_secs(3));
+    expect(&node, &["maintenance"], 2, "is ready to be rebooted");
+    assert_eq!(shards.primaries_on(1), 0);
+
+    expect(&node, &["undrain", &drained, "--wait"], 0, "is back: 1 of 1 primary returned");
+    assert_eq!(shards.primaries_on(1), 1);
+}
+
+#[test]
 fn balance_takes_the_majority_from_one_host() {
     let Some(lab) = Lab::open() else { return };
     let shards = Shards::start(&lab, Path::new("redis-server"), &[&[1, 2], &[1, 3], &[1, 2]], &[]);

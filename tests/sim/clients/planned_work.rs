@@ -75,7 +75,8 @@ impl Simulation {
         }
         let servers = &self.core.fleet.servers;
         let host = servers[self.core.chance.index(servers.len())].address.ip;
-        format!("CFG DRAIN {host} FOR 10s FULL-COPIES")
+        let end = if self.core.chance.index(3) == 0 { " UNTIL-UNDRAIN" } else { "" };
+        format!("CFG DRAIN {host} FOR 10s FULL-COPIES{end}")
     }
 
     fn any_of<T: Copy>(&mut self, among: &[T]) -> Option<T> {

@@ -1,5 +1,5 @@
 //! Planned work: two drains never take the last copy of a group together; no primary is moved by plan while an operator has
-//! paused that, or so that writes could be lost; and a drain ends when its host is back.
+//! paused that, or so that writes could be lost; and a drain ends when its host is back, unless it waits for an operator.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,6 +26,12 @@ impl Invariant for Drained {
                     scene.judges(self.name());
                     copies_are_left(scene, after, &new.hosts)
                 }
+                Command::Planned { change: PlannedWorkChange::EndDrain { host, on: Some(_) } } => {
+                    if after.drain(*host).is_some_and(|drain| drain.until_undrain) {
+                        return Err(format!("the drain of {host} has ended without an operator"));
+                    }
+                    Ok(())
+                }
                 _ => Ok(()),
             },
             Fact::PlannedMove { group, coordinated, applied, .. } => {
@@ -48,6 +54,7 @@ impl Invariant for Drained {
         let state = scene.state();
         for (host, drain) in state.drains() {
             if let DrainStage::Ready { processes } = &drain.stage
+                && !drain.until_undrain
                 && !processes.is_empty()
                 && processes.iter().all(|(address, before)| is_back(scene, &state, *address, before.as_ref()))
             {

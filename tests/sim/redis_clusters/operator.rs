@@ -268,7 +268,9 @@ impl Operator {
         let Some((_, Address { ip: host, .. })) = self.pick(|_, _| true) else {
             return;
         };
-        let request = DrainRequest { hosts: BTreeSet::from([host]), for_ms: 3_600_000, ..DrainRequest::default() };
+        let until_undrain = sim.permille(300);
+        let request =
+            DrainRequest { hosts: BTreeSet::from([host]), for_ms: 3_600_000, until_undrain, ..DrainRequest::default() };
         self.plan("accepted: drain", PlannedRequest::Drain(request)).await;
         if sim.with(|world| world.state.drain(host).is_none()) {
             return;
@@ -277,9 +279,16 @@ impl Operator {
             let drain = world.state.drain(host);
             drain.is_some_and(|drain| matches!(drain.stage, DrainStage::Ready { .. }))
         };
-        if self.expect("drain", is_ready).await && sim.permille(800) {
+        let reboots = self.expect("drain", is_ready).await && sim.permille(800);
+        if reboots {
             self.reboot(host, since).await;
-        } else {
+        }
+        if reboots && until_undrain {
+            // The first restart was that of a package upgrade.
+            sim.linger(500, 8_000).await;
+            self.reboot(host, since).await;
+        }
+        if !reboots || until_undrain {
             sim.with(|world| world.plan(PlannedWorkChange::EndDrain { host, on: None }));
         }
         self.expect("return", |world| world.state.drain(host).is_none()).await;

@@ -29,7 +29,7 @@ pub(super) fn changes(args: &[Bytes]) -> ChangeScope {
     if args.get(2).is_some_and(is_switch) { ChangeScope::Cluster } else { ChangeScope::Nothing }
 }
 
-/// `[[JSON] [<group>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]`
+/// `[[JSON] [<group>|<host>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]`
 pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let words: Vec<Vec<u8>> = args[2..].iter().map(|word| word.to_ascii_lowercase()).collect();
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -48,8 +48,8 @@ pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
         [b"resume", _] => members(session, view, whole_group(view, &args[3]), MembersChange::Resume),
         [b"cancel", _] => cancel(session, view, &args[3]),
         [b"json"] => Ok(list(view, None, as_json)),
-        [b"json", _] => of_group(view, &args[3], as_json),
-        [_] => of_group(view, &args[2], in_detail),
+        [b"json", _] => of_group_or_host(view, &args[3], as_json),
+        [_] => of_group_or_host(view, &args[2], in_detail),
         _ => Err(errors::subcommand_syntax("CFG", &args[1])),
     }
 }
@@ -60,13 +60,36 @@ pub(super) fn parse_duration_arg(word: &[u8]) -> Result<DurationMs, Reply> {
     ms.ok_or(Reply::error(errors::INVALID_TIME))
 }
 
-fn of_group(view: &View<'_>, name: &[u8], show: StatusRenderer) -> Result<Effect, Reply> {
+fn of_group_or_host(view: &View<'_>, name: &[u8], show: StatusRenderer) -> Result<Effect, Reply> {
     // The new group of a pending split does not exist yet, so use the group that it is split from.
     let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
-    let group = group_named(view, name).or_else(before);
-    let group = group.ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
+    let Some(group) = group_named(view, name).or_else(before) else {
+        let host = ip_address(name).ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
+        return Ok(of_host(view, host, show));
+    };
     let hosts = group.members.keys().map(|address| address.ip.to_string());
     Ok(list(view, Some((group.name.to_string(), hosts.collect())), show))
+}
+
+fn ip_address(word: &[u8]) -> Option<IpAddr> {
+    let ip: IpAddr = std::str::from_utf8(word).ok()?.parse().ok()?;
+    Some(ip.to_canonical())
+}
+
+/// Lists the drain of a host. Asks the leader even if there is none, because only the leader knows the result of the last one.
+fn of_host(view: &View<'_>, host: IpAddr, show: StatusRenderer) -> Effect {
+    let wall = view.times.wall;
+    let host = host.to_string();
+    let recorded = PlannedStatus::recorded(&view.state, wall);
+    ask_leader(view, recorded, move |status| {
+        let its = PlannedStatus {
+            planned_work: status.planned_work,
+            drains: status.drains.into_iter().filter(|row| row.host == host).collect(),
+            failbacks: status.failbacks.into_iter().filter(|row| row.host == host).collect(),
+            ..PlannedStatus::default()
+        };
+        show(&its, wall)
+    })
 }
 
 /// Handles CFG CHANGES for a Redis Cluster; `None` if the last argument is not used as a name.
@@ -102,8 +125,7 @@ fn whole_group<'a>(view: &'a View<'_>, name: &'a [u8]) -> &'a [u8] {
 /// Cancels a group's planned work. Rejected once a split has separated the halves, because `OK`
 /// would imply that they are one group again.
 fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Reply> {
-    let host = std::str::from_utf8(name).ok().and_then(|name| name.parse::<IpAddr>().ok());
-    if host.is_some_and(|host| view.state.drain(host.to_canonical()).is_some()) {
+    if ip_address(name).is_some_and(|host| view.state.drain(host).is_some()) {
         return Err(errors::use_undrain(name));
     }
     let whole = whole_group(view, name);
@@ -175,6 +197,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
     let (name, hosts) = of.unzip();
     let only = move |mut status: PlannedStatus| {
         status.drains.retain(|row| hosts.as_ref().is_none_or(|hosts| hosts.contains(&row.host)));
+        status.failbacks.clear();
         let is_meant = |subject: &str| name.as_ref().is_none_or(|name| subject == name);
         status.groups.retain(|row| is_meant(&row.group));
         status.redis_clusters.retain(|row| is_meant(&row.name));
@@ -185,8 +208,20 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
     };
     // Only the leader knows whether a former member is detached, and whether all nodes of a Redis Cluster have forgotten a replaced node.
     let has_retired = view.state.redis_clusters().any(|cluster| !cluster.work.retired.is_empty());
-    if view.node.leader.is_none() || recorded.is_done() && recorded.unused.is_empty() && !has_retired {
+    if recorded.is_done() && recorded.unused.is_empty() && !has_retired {
         return Effect::Reply(only(recorded));
+    }
+    ask_leader(view, recorded, only)
+}
+
+/// Replies with the leader's status of planned work, or with `recorded` if no leader answers.
+fn ask_leader(
+    view: &View<'_>,
+    recorded: PlannedStatus,
+    reply: impl FnOnce(PlannedStatus) -> Reply + Send + 'static,
+) -> Effect {
+    if view.node.leader.is_none() {
+        return Effect::Reply(reply(recorded));
     }
     Effect::Write {
         write: Write::Planned(Box::new(PlannedRequest::Status)),
@@ -195,13 +230,13 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
                 Ok(WriteReply::Told(lines)) => serde_json::from_slice(lines.concat().as_bytes()).ok(),
                 _ => None,
             };
-            only(told.unwrap_or(recorded))
+            reply(told.unwrap_or(recorded))
         }),
     }
 }
 
-/// `<host> [<host> ...] FOR <time> [REASON <text>] [PARTLY] [FULL-COPIES] [ALLOW-WRITE-LOSS] [IGNORE-PROXY <address> ...]
-/// [CHECK]`
+/// `<host> [<host> ...] FOR <time> [UNTIL-UNDRAIN] [REASON <text>] [PARTLY] [FULL-COPIES] [ALLOW-WRITE-LOSS]
+/// [IGNORE-PROXY <address> ...] [CHECK]`
 pub(super) fn drain(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let request = parse_drain(view, &args[2..])?;
     require_trusted_client(session, view)?;
@@ -216,6 +251,7 @@ fn parse_drain(view: &View<'_>, words: &[Bytes]) -> Result<DrainRequest, Reply> 
         match word.to_ascii_lowercase().as_slice() {
             b"for" => request.for_ms = parse_duration_arg(words.next().map(Bytes::as_ref).unwrap_or_default())?,
             b"reason" => request.reason = next_reason(&mut words)?,
+            b"until-undrain" => request.until_undrain = true,
             b"partly" => request.partly = true,
             b"full-copies" => request.full_copies = true,
             b"allow-write-loss" => request.write_loss = true,

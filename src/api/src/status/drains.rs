@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use cfgserver_maintenance::planned_work::DrainPhase;
+use cfgserver_maintenance::planned_work::{DrainPhase, DrainRow};
 use cfgserver_model::Drain;
 use cfgserver_model::text::{count, count_have, format_duration, until};
 
@@ -60,6 +60,9 @@ pub(super) fn findings(sources: &StatusInput<'_>, groups: &[GroupRow]) -> Vec<Fi
             };
             if !drain.reason.is_empty() {
                 text.push_str(&format!(" ({})", drain.reason));
+            }
+            if drain.until_undrain && drain.is_active() {
+                text.push_str(&format!("; {}", DrainRow::ends_with_undrain(host)));
             }
             // Proxies on the named hosts may be down. Omit a host that is getting its primaries back: it should be up.
             let away = drain.is_active().then(|| host.to_string());

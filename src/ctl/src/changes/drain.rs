@@ -7,15 +7,15 @@ use cfgserver_client::operator::Operator;
 use cfgserver_client::terminal::{say, unless_zero};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::complain;
-use cfgserver_maintenance::planned_work::{DrainPhase, DrainPlan, DrainRow, STUCK_AFTER_MS};
+use cfgserver_maintenance::planned_work::{DrainPhase, DrainPlan, DrainRow, FailbackRow, STUCK_AFTER_MS};
 use cfgserver_model::text::{count, count_with_verb, format_duration, shell, until};
 use cfgserver_model::{DurationMs, Timestamp};
 
 use super::host_names::addresses_of;
 use super::progress_bar::{Progress, ProgressUnit, WorkBar};
 use super::run::{
-    POLL_INTERVAL, acknowledge, is_confirmed, remaining_work_with_retry, report_refusal, run_command, send_change,
-    send_command,
+    POLL_INTERVAL, acknowledge, is_confirmed, remaining_work, remaining_work_with_retry, report_refusal, run_command,
+    send_change, send_command,
 };
 use super::{DrainOptions, DrainedHosts, UndrainOptions};
 
@@ -45,6 +45,7 @@ pub fn drain(
         words.extend(hosts.iter().map(String::as_str));
         words.extend(["FOR", &seconds, "REASON", &operator.reason]);
         let flags = [
+            (options.until_undrain, "UNTIL-UNDRAIN"),
             (options.partly, "PARTLY"),
             (options.full_copies, "FULL-COPIES"),
             (options.allow_write_loss, "ALLOW-WRITE-LOSS"),
@@ -120,7 +121,7 @@ async fn wait_until_ready(
                 say(&format!("{time}  {moved}{pause}{proxies}\n"));
             }
             let end = rows.first().map(|row| until(row.until_ms, clock.wall())).unwrap_or_default();
-            nodes.print(&format!("{time}  {hosts} can be rebooted, {end}.{}\n", how_it_ends(plan)));
+            nodes.print(&format!("{time}  {hosts} can be rebooted, {end}.{}\n", how_it_ends(plan, &rows)));
             return Ok(EXIT_OK);
         }
         let patience_ms = if options.partly { PARTIAL_DRAIN_TIMEOUT_MS } else { STUCK_AFTER_MS };
@@ -146,13 +147,16 @@ async fn wait_until_ready(
 }
 
 /// Says what ends the drain of each host.
-fn how_it_ends(plan: &DrainPlan) -> String {
+fn how_it_ends(plan: &DrainPlan, rows: &[DrainRow]) -> String {
+    let needs_undrain = |row: &&DrainRow| row.until_undrain || plan.hosts_without_instances.contains(&row.host);
+    let (by_operator, automatic): (Vec<&DrainRow>, Vec<&DrainRow>) = rows.iter().partition(needs_undrain);
     let mut text = String::new();
-    if plan.instances > 0 {
+    if !automatic.is_empty() {
         text.push_str(" The drain ends when its instances are back in sync.");
+        text.push_str("\nIf Redis may restart before the reboot, as in a package upgrade, repeat the command with --until-undrain.");
     }
-    for host in &plan.hosts_without_instances {
-        text.push_str(&format!("\nAfter the reboot, run: cfgserver undrain {host}"));
+    for row in by_operator {
+        text.push_str(&format!("\nAfter the reboot, run: cfgserver undrain {}", row.host));
     }
     text
 }
@@ -177,7 +181,9 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
         let host = options.host.as_str();
         let hosts = addresses_of(nodes, host).await?;
         // This only words the message, and the user may lack the permission to ask.
-        let was_drained = !rows(nodes, &hosts).await.is_ok_and(|rows| rows.is_empty());
+        let before = rows(nodes, &hosts).await.ok();
+        let was_drained = before.as_ref().is_none_or(|rows| !rows.is_empty());
+        let away: u64 = before.iter().flatten().map(|row| row.primaries).sum();
         let forget = options.forget.then_some("FORGET");
         // A host name may have several addresses, and all of them were drained.
         for address in &hosts {
@@ -189,7 +195,9 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
                 (false, _) => format!("{host} was not drained."),
                 (true, true) => format!("Ended the drain of {host}. The primaries stay where they are."),
                 (true, false) => {
-                    format!("Ended the drain of {host}. Its primaries move back once its instances are in sync.")
+                    format!(
+                        "Ended the drain of {host}. Its primaries move back once its instances are in sync; --wait says how many do."
+                    )
                 }
             };
             acknowledge(&result);
@@ -198,8 +206,14 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
         loop {
             let rows = rows(nodes, &hosts).await?;
             let Some(row) = rows.first() else {
-                let what = if was_drained { "is back, with its primaries" } else { "was not drained" };
-                say(&format!("{}  {host} {what}\n", time(Clock::start().wall())));
+                let result = if !was_drained {
+                    format!("{host} was not drained")
+                } else if options.forget {
+                    format!("{host} is no longer drained, and the primaries stay where they are")
+                } else {
+                    describe_failback(host, away, &failbacks(nodes, &hosts).await)
+                };
+                nodes.print(&format!("{}  {result}\n", time(Clock::start().wall())));
                 return Ok(EXIT_OK);
             };
             if row.waits_ms >= UNDRAIN_TIMEOUT_MS {
@@ -214,18 +228,65 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
     })
 }
 
+/// Asks the leader what has become of the primaries of these hosts. A node that does not know contributes nothing.
+async fn failbacks(nodes: &ClusterClient, hosts: &[String]) -> Vec<FailbackRow> {
+    let mut rows = Vec::new();
+    for host in hosts {
+        if let Ok(Ok(status)) = remaining_work(nodes, Some(host)).await {
+            rows.extend(status.failbacks);
+        }
+    }
+    rows
+}
+
+/// Says how many primaries have returned, and why the others have not. `away` is their number when the drain was ended.
+fn describe_failback(host: &str, away: u64, rows: &[FailbackRow]) -> String {
+    let known: u64 = rows.iter().map(|row| row.primaries).sum();
+    let returned: u64 = rows.iter().map(|row| row.returned).sum();
+    if known < away {
+        return format!(
+            "{host} is back. The leader cannot tell how many of its primaries have returned: cfgserver status {}",
+            shell::operand(host)
+        );
+    }
+    if known == 0 {
+        return format!("{host} is back; no primary was waiting to return");
+    }
+    let mut text = format!("{host} is back: {returned} of {} returned", count(known, "primary"));
+    for why in rows.iter().flat_map(|row| &row.stay_away) {
+        text.push_str(&format!("\n! not moved back: {why}"));
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const HOST: &str = "10.0.0.3";
+
     #[test]
-    fn a_host_without_instances_needs_undrain() {
-        let mut plan = DrainPlan { hosts: vec!["10.0.0.3".to_owned()], ..DrainPlan::default() };
+    fn undrain_is_asked_for_if_nothing_else_ends_the_drain() {
+        let mut plan = DrainPlan { hosts: vec![HOST.to_owned()], ..DrainPlan::default() };
         assert_eq!(plan.summary(), ["10.0.0.3: no Redis instances"]);
+        let row = |until_undrain| [DrainRow { host: HOST.to_owned(), until_undrain, ..DrainRow::default() }];
+        let undrain = "\nAfter the reboot, run: cfgserver undrain 10.0.0.3";
+        assert_eq!(how_it_ends(&plan, &row(true)), undrain);
+        assert!(how_it_ends(&plan, &row(false)).starts_with(" The drain ends when its instances are back in sync."));
         plan.hosts_without_instances.clone_from(&plan.hosts);
-        assert_eq!(how_it_ends(&plan), "\nAfter the reboot, run: cfgserver undrain 10.0.0.3");
-        plan.instances = 2;
-        plan.hosts_without_instances.clear();
-        assert!(!how_it_ends(&plan).contains("undrain"));
+        assert_eq!(how_it_ends(&plan, &row(false)), undrain);
+    }
+
+    #[test]
+    fn undrain_claims_only_the_primaries_that_the_leader_has_seen_return() {
+        let stay_away = vec!["orders: the instance has left the group".to_owned()];
+        let rows = [FailbackRow { host: HOST.to_owned(), primaries: 3, returned: 2, stay_away }];
+        assert_eq!(
+            describe_failback(HOST, 3, &rows),
+            "10.0.0.3 is back: 2 of 3 primaries returned\n! not moved back: orders: the instance has left the group"
+        );
+        assert!(describe_failback(HOST, 4, &rows).contains("cannot tell"));
+        assert!(describe_failback(HOST, 1, &[]).contains("cannot tell"));
+        assert_eq!(describe_failback(HOST, 0, &[]), "10.0.0.3 is back; no primary was waiting to return");
     }
 }

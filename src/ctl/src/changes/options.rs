@@ -55,11 +55,11 @@ pub struct ForgetProxyOptions {
 }
 
 pub const DRAIN_HELP: &str = "\
-A drain moves all primaries off the hosts without losing writes, and returns when the hosts can be rebooted. It ends automatically once
-their instances are back in sync, and the primaries then move back.
+A drain moves all primaries off the hosts without losing writes, and returns when the hosts can be rebooted. The primaries move back when it ends.
+For a reboot, pass --until-undrain. Any other drain ends as soon as the instances have restarted and are in sync.
 
   cfgserver drain 10.1.0.7 --check
-  cfgserver drain 10.1.0.7 --for 1h --reason \"kernel update\" --yes
+  cfgserver drain 10.1.0.7 --for 1h --until-undrain --reason \"kernel update\" --yes
   cfgserver undrain 10.1.0.7 --wait
 
 Exit codes: 0 the hosts can be rebooted, 2 blocked (do not reboot them yet), 1 refused or failed, 64 invalid command line.";
@@ -80,6 +80,9 @@ pub struct DrainOptions {
     /// Dry run: show blockers and impact
     #[arg(long, visible_alias = "dry-run")]
     pub(super) check: bool,
+    /// Keep the hosts drained until cfgserver undrain, even if their instances restart before the reboot
+    #[arg(long)]
+    pub(super) until_undrain: bool,
     /// Move as many primaries as possible; the hosts must not be rebooted in that case
     #[arg(long)]
     pub(super) partly: bool,
@@ -105,7 +108,7 @@ pub struct UndrainOptions {
     /// IP address or name of the host
     #[arg(value_name = "HOST")]
     pub(super) host: String,
-    /// Wait until the primaries have moved back to the host
+    /// Wait until the primaries have moved back to the host, and say how many have
     #[arg(long)]
     pub(super) wait: bool,
     /// Leave the primaries where they are now

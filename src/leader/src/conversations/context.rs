@@ -153,6 +153,10 @@ impl FleetObservations for LeaderObservations<'_> {
         self.context.sightings().setups(group)
     }
 
+    fn has_majority(&self) -> bool {
+        self.context.holds_lease()
+    }
+
     fn is_node_down(&self, node: NodeId) -> bool {
         self.context.is_node_down(node)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cfgserver_maintenance::planned_work::{DrainBlockerKind, InstanceSettings, check_drain};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Group, GroupId, HostName, InstanceConnectInfo, NodeId, RequestedBy};
+use cfgserver_model::{Address, DurationMs, Group, GroupId, HostName, InstanceConnectInfo, NodeId, RequestedBy};
 use cfgserver_protocol::{DrainRequest, WriteError, WriteReply};
 use cfgserver_state::{Command, PlannedWorkChange, State};
 use tracing::info;
@@ -21,12 +21,16 @@ use crate::conversations::{LeaderContext, LeaderObservations, QUERY_TIMEOUT, all
 /// Delay between requesting fresh INFO and rechecking a drain that was blocked for lack of a
 /// healthy replica.
 const SECOND_CHECK: Duration = Duration::from_millis(600);
+/// How long a drain waits for a switchover to finish, or for a new leader's lease, before it is checked anyway.
+const SETTLE_TIMEOUT_MS: DurationMs = 3_000;
+const SETTLE_POLL: Duration = Duration::from_millis(50);
 
 pub(super) async fn drain(
     context: &dyn LeaderContext,
     request: &DrainRequest,
     by: RequestedBy,
 ) -> Result<WriteReply, WriteError> {
+    settle(context, request).await;
     let mut checked = CheckedChange::new(context, by, "the fleet");
     let mut has_asked = false;
     loop {
@@ -59,6 +63,26 @@ pub(super) async fn drain(
             info!(target: "cfgserver::control", revision, hosts, reason = request.reason, "drain started");
             return WriteReply::document(&plan);
         }
+    }
+}
+
+/// Waits briefly for blockers that pass by themselves. A switchover is reported as done while its replicas are still being
+/// repointed, so a drain that follows at once would be refused because a failover is in progress.
+async fn settle(context: &dyn LeaderContext, request: &DrainRequest) {
+    let deadline = context.now().plus(SETTLE_TIMEOUT_MS);
+    let is_switching = |group: &Group| group.failover.as_ref().is_some_and(|open| open.kind.is_planned());
+    while context.term().is_some() && context.now() < deadline {
+        let state = context.state();
+        // The switchovers of a host that is drained already are the drain's own, and may go on for long.
+        let hosts = request.hosts.iter().filter(|host| !state.is_drained(**host));
+        let has_switchover = hosts
+            .flat_map(|host| state.groups_on(*host))
+            .filter_map(|id| state.group(id))
+            .any(|group| is_switching(group));
+        if !has_switchover && context.holds_lease() {
+            return;
+        }
+        context.sleep(SETTLE_POLL).await;
     }
 }
 

@@ -103,6 +103,7 @@ pub fn check_drain(
         reason: request.reason.as_str().into(),
         partly: request.partly,
         write_loss: request.write_loss,
+        until_undrain: request.until_undrain,
         ignored_proxies: request.ignored_proxies.clone(),
         copies,
     };
@@ -126,6 +127,10 @@ impl DrainCheck<'_> {
 
     /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self, seen: &dyn FleetObservations) {
+        if !seen.has_majority() {
+            let why = "the nodes have no leader, because too few of them are reachable. See: cfgserver status";
+            self.note(DrainBlockerKind::PlannedWork, "", why);
+        }
         let subscribers = seen.subscribers();
         for host in &self.request.hosts {
             let nodes = majority::nodes_on(self.state, seen, *host);

@@ -1,6 +1,7 @@
 //! The reply to `CFG CHANGES`, as JSON and as text. Programs read the JSON fields, so their names
 //! and meanings must stay stable.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use cfgserver_model::text::{count, format_duration, until};
@@ -33,6 +34,9 @@ pub struct PlannedStatus {
     pub others: Option<String>,
     /// Hosts that are drained, or are getting their primaries back.
     pub drains: Vec<DrainRow>,
+    /// The results of drains that have ended recently. Clients get them only if they ask about a host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failbacks: Vec<FailbackRow>,
     /// The rebalance or region switch in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub balance: Option<BalanceRow>,
@@ -68,6 +72,9 @@ pub struct DrainRow {
     pub down: bool,
     /// When the host is expected back, in milliseconds since the Unix epoch.
     pub until_ms: Timestamp,
+    /// Whether only an operator ends the drain.
+    #[serde(skip_serializing_if = "is_default")]
+    pub until_undrain: bool,
     /// The operator's reason for the drain.
     pub reason: String,
     /// Number of primaries that the host had and has not got back.
@@ -91,10 +98,30 @@ impl DrainRow {
         format!("{}{address}", Self::PROXY)
     }
 
+    /// Says how a drain with [`until_undrain`](Self::until_undrain) ends.
+    pub fn ends_with_undrain(host: impl Display) -> String {
+        format!("the drain ends only with: cfgserver undrain {host}")
+    }
+
     /// Whether the next step waits for a proxy. Nodes of every release send only the text.
     pub fn waits_for_proxy(&self) -> bool {
         self.waits.iter().any(|why| why.starts_with(Self::PROXY))
     }
+}
+
+/// What has become of a host's primaries since its drain ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct FailbackRow {
+    /// The host's IP address.
+    pub host: String,
+    /// Number of primaries that the drain moved away. A new leader does not know those that were settled before its term.
+    pub primaries: u64,
+    /// How many of them are on the host again.
+    pub returned: u64,
+    /// Reasons why others are not moved back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stay_away: Vec<String>,
 }
 
 /// Phase of a drain.
@@ -182,7 +209,9 @@ impl PlannedRow for DrainRow {
             "" => String::new(),
             reason => format!(" ({reason})"),
         };
-        format!("{text}{end}{reason}")
+        let is_awaited = self.until_undrain && self.phase != DrainPhase::Returning;
+        let undrain = if is_awaited { format!("; {}", DrainRow::ends_with_undrain(host)) } else { String::new() };
+        format!("{text}{end}{reason}{undrain}")
     }
 }
 
@@ -193,6 +222,7 @@ impl PlannedStatus {
             planned_work: state.header().planned_work.at(wall),
             others: state.header().standing.others().map(str::to_owned),
             drains: drain_rows(state),
+            failbacks: Vec::new(),
             balance: balance_row(state),
             redis_clusters: cluster_rows(state),
             splits: split_rows(state),
@@ -231,6 +261,7 @@ impl PlannedStatus {
         }
         status.unsure = status.splits.extract_if(.., |row| row.phase == SplitPhase::Unsure).collect();
         status.copies_left_ms = self.copies_left_ms;
+        status.failbacks = self.failbacks;
         for row in &mut status.groups {
             let is_same = |known: &&MembersRow| (&known.group, known.revision) == (&row.group, row.revision);
             if let Some(known) = self.groups.iter().find(is_same) {
@@ -337,6 +368,7 @@ pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
             host: host.to_string(),
             phase,
             until_ms: drain.until,
+            until_undrain: drain.until_undrain,
             reason: drain.reason.to_string(),
             primaries: (taken + if drain.is_active() { state.shard_primaries_on(*host) } else { 0 }) as u64,
             left: left as u64,

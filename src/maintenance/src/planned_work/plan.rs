@@ -70,7 +70,7 @@ pub struct DrainBlocker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DrainBlockerKind {
-    /// Planned work is off or paused.
+    /// Planned work is off or paused, or no leader could carry it out.
     PlannedWork,
     /// No known instance or node runs on the host.
     UnknownHost,

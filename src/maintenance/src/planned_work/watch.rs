@@ -9,6 +9,8 @@
 //! new processes, all in sync --> the drain ends, and the primaries move back
 //! ```
 //!
+//! With [`Drain::until_undrain`], an operator takes the last step.
+//!
 //! All state here is volatile. Losing it with the leadership delays the next leader only briefly.
 
 use std::collections::btree_map::Entry;
@@ -26,6 +28,7 @@ use cfgserver_model::{
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::proxies::{ProxySilence, Subscribers};
 use cfgserver_state::{Command, PlannedWorkChange, State};
+use failbacks::Failbacks;
 use fleet::{GroupedReasons, ReconcilePass, begin_move};
 use given_up::AbortedMoves;
 pub(super) use last::LastValues;
@@ -103,6 +106,10 @@ pub trait FleetObservations {
     fn setups(&self, _group: &Group) -> InstanceSetups {
         InstanceSetups::new()
     }
+    /// Whether a majority of the nodes still follows this leader.
+    fn has_majority(&self) -> bool {
+        true
+    }
     /// Whether the leader cannot reach a node.
     fn is_node_down(&self, _node: NodeId) -> bool {
         false
@@ -173,6 +180,7 @@ pub struct PlannedWorkReconciler {
     committed: LastValues<IpAddr, Revision>,
     refreshed: BTreeMap<GroupId, Instant>,
     rows: Vec<DrainRow>,
+    failbacks: Failbacks,
     /// Status of the rebalance or region switch in progress.
     balance: Option<BalanceRow>,
     /// Number of primaries left in that rebalance or switch, and since when.
@@ -225,6 +233,7 @@ impl PlannedWorkReconciler {
             planned_work: state.header().planned_work,
             others: None,
             drains: self.rows.clone(),
+            failbacks: self.failbacks.rows(),
             balance: self.balance.clone(),
             redis_clusters: Vec::new(),
             splits: self.splitting.rows.clone(),
@@ -282,6 +291,7 @@ impl PlannedWorkReconciler {
             row.down = fleet.is_down(*host, &shards);
         }
         self.rows = rows;
+        self.failbacks.update(&fleet);
         is_idle &= self.poll_members(&mut fleet);
         self.balance = self.poll_placement_goals(&mut fleet);
         is_idle &= self.balance.is_none();
@@ -424,7 +434,7 @@ impl PlannedWorkReconciler {
         let on = drain.version;
         if drain.stage == DrainStage::Moving && is_ready {
             self.commit(fleet, (host, on), PlannedWorkChange::HostReady { host, on });
-        } else if is_back && instances > 0 && !defects::is_on(Mutation::DrainForgotten) {
+        } else if is_back && instances > 0 && !drain.until_undrain && !defects::is_on(Mutation::DrainForgotten) {
             let on = Some(on);
             self.commit(fleet, (host, drain.version), PlannedWorkChange::EndDrain { host, on });
         }
@@ -470,6 +480,7 @@ pub(super) fn is_switching_over(group: &Group) -> bool {
     failover.is_some_and(|open| open.kind.is_planned() && open.is_undecided())
 }
 
+mod failbacks;
 pub(super) mod fleet;
 mod give_back;
 mod given_up;

@@ -10,7 +10,7 @@ use LowDiskPolicy::{Allowed, Refused};
 use RequestTimeoutClass::{Long, Normal};
 use cfgserver_model::{GroupName, RequestedBy, Revision, settings};
 use cfgserver_protocol::{AdminRequest, FailoverOptions, JoinedAction, PlannedRequest, Write};
-use cfgserver_state::{BASE_LEVEL, CREDENTIALS_LEVEL, Command};
+use cfgserver_state::{BASE_LEVEL, CREDENTIALS_LEVEL, Command, UNTIL_UNDRAIN_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};
 use crate::peers::LinkPurpose;
@@ -171,6 +171,10 @@ pub(super) fn leader_level(write: &Write) -> u32 {
         Write::Password(_) | Write::RunReport { .. } => CREDENTIALS_LEVEL,
         Write::Fleet(request) if !request.fleet.users.is_empty() => CREDENTIALS_LEVEL,
         Write::Fleet(request) => request.fleet.settings().map(settings::level).fold(BASE_LEVEL, u32::max),
+        Write::Planned(request) => match request.as_ref() {
+            PlannedRequest::Drain(drain) if drain.until_undrain => UNTIL_UNDRAIN_LEVEL,
+            _ => BASE_LEVEL,
+        },
         _ => BASE_LEVEL,
     }
 }
@@ -179,12 +183,20 @@ pub(super) fn leader_level(write: &Write) -> u32 {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use cfgserver_model::Setting;
-    use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};
+    use cfgserver_protocol::{DrainRequest, Fleet, FleetGroup, FleetRequest};
 
     use super::*;
 
     fn level_of(fleet: Fleet) -> u32 {
         leader_level(&Write::Fleet(Box::new(FleetRequest { fleet, ..FleetRequest::default() })))
+    }
+
+    #[test]
+    fn only_a_drain_until_undrain_needs_a_newer_leader() {
+        for (until_undrain, level) in [(false, BASE_LEVEL), (true, UNTIL_UNDRAIN_LEVEL)] {
+            let request = PlannedRequest::Drain(DrainRequest { until_undrain, ..DrainRequest::default() });
+            assert_eq!(leader_level(&Write::Planned(Box::new(request))), level);
+        }
     }
 
     #[test]

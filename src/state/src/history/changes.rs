@@ -146,7 +146,8 @@ pub(super) fn collect(
         let text = |state: &State| {
             let drain = state.drain(*host).filter(|drain| drain.is_active())?;
             let (date, time) = drain.until.date_and_time();
-            Some(format!("until {date} {time} UTC"))
+            let end = if drain.until_undrain { "until undrain, expected by" } else { "until" };
+            Some(format!("{end} {date} {time} UTC"))
         };
         let (old, new) = (text(before), text(after));
         if old != new {

@@ -27,7 +27,11 @@ pub(super) fn restart_agent(run: &mut Run) {
 fn reboot(run: &mut Run, upgrades: bool) {
     let host = run.chance.pick(&run.fleet.hosts).clone();
     let ip = host.ip.to_string();
-    let line = ["drain", &ip, "--for", "1h", "--reason", "reboot", "--yes", "--full-copies"];
+    let mut line = vec!["drain", &ip, "--for", "1h", "--reason", "reboot", "--yes", "--full-copies"];
+    // A new release of Redis needs only its restart, which ends the drain.
+    if !upgrades {
+        line.push("--until-undrain");
+    }
     let drained = run.command(&line);
     if drained.code != 0 && run.is_alone() {
         return run.violate(format!("{} cannot be drained: {}", host.name, drained.said()));

@@ -161,6 +161,49 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
     println!("{count} groups: longest time without an acknowledged write {longest:?}");
 }
 
+#[test]
+fn a_drain_for_a_reboot_lasts_until_undrain_and_needs_a_leader() {
+    let Some(world) = Lab::open() else { return };
+    let mut cluster = Cluster::start(&world, 3);
+    let mut groups = [group(&world, 0)];
+    monitor(&mut cluster, &groups);
+    let [group] = &mut groups;
+    let leader = cluster.leader();
+    let other = (leader + 1) % 3;
+    assert_eq!(run(&cluster.nodes[other], &["maintenance", "resume"]).0, 0);
+
+    // A drain may follow a switchover at once.
+    let (code, text) = run(&cluster.nodes[other], &["switchover", &group.name, "--yes"]);
+    assert_eq!(code, 0, "{text}");
+    let (code, text) = run(&cluster.nodes[other], &["drain", HOSTS[1], "--for", "1h", "--until-undrain", "--yes"]);
+    assert!(code == 0 && text.contains("After the reboot, run"), "{code} {text}");
+
+    let [first, second] = [0, 1].map(|at| group.members[at].port);
+    group.members[1].kill();
+    group.members[1].restart();
+    cluster.nodes[leader].kill();
+    let node = &cluster.nodes[other];
+    wait_until("a new leader is elected, and the instance is in sync", 3 * FAILOVER, || {
+        run(node, &["drain", HOSTS[1], "--check"]).0 == 0 && group.members[1].follows(first)
+    });
+    assert_eq!(node.primary_of(&group.name), first);
+    for view in ["maintenance", "status"] {
+        let (_, text) = run(node, &[view]);
+        assert!(text.contains("the drain ends only with"), "{text}");
+    }
+    let (code, text) = run(node, &["undrain", HOSTS[1], "--wait"]);
+    assert!(code == 0 && text.contains("is back: 1 of 1 primary returned"), "{code} {text}");
+    assert_eq!(node.primary_of(&group.name), second);
+
+    let new_leader = cluster.leader();
+    let last_follower = (0..3).find(|at| ![leader, new_leader].contains(at)).unwrap();
+    cluster.nodes[last_follower].kill();
+    wait_until("the last node refuses the dry run", 3 * FAILOVER, || {
+        let (code, text) = run(&cluster.nodes[new_leader], &["drain", HOSTS[0], "--check"]);
+        code == 1 && text.to_lowercase().contains("no leader")
+    });
+}
+
 /// Half of the primaries move back from the second host.
 fn assert_spreads(node: &Node, groups: &[Group]) {
     let (all, half) = (groups.len(), groups.len() / 2);

@@ -66,7 +66,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|changes",
-        usage: "[[JSON] [<group>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]",
+        usage: "[[JSON] [<group>|<host>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]",
         summary: "Lists pending maintenance operations, pauses or resumes maintenance, or cancels the changes of a group.",
         since: "0.2.0",
         changes: changes::changes,
@@ -96,8 +96,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|drain",
         arity: -5,
-        usage: "<host> [<host> ...] FOR <time> [REASON <text>] [PARTLY] [FULL-COPIES] [ALLOW-WRITE-LOSS] \
-                [IGNORE-PROXY <address> ...] [CHECK]",
+        usage: "<host> [<host> ...] FOR <time> [UNTIL-UNDRAIN] [REASON <text>] [PARTLY] [FULL-COPIES] \
+                [ALLOW-WRITE-LOSS] [IGNORE-PROXY <address> ...] [CHECK]",
         summary: "Moves primaries off hosts before a reboot. CHECK is a dry run that lists any blockers.",
         since: "0.2.0",
         changes: cluster,

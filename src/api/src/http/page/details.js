@@ -169,7 +169,7 @@ function plan(answer) {
   return [
     h('p', null, isRefused ? state('bad', 'not now') : state('good', 'yes, after a drain')),
     h('pre', null, plan.lines.join('\n')),
-    !isRefused && h('p', { class: 'dim' }, `To move its primaries away first: ${shellLine(['drain'], plan.hosts, ['--for', '1h'])}`),
+    !isRefused && h('p', { class: 'dim' }, `To move its primaries away first: ${shellLine(['drain'], plan.hosts, ['--for', '1h', '--until-undrain'])}`),
   ];
 }
 

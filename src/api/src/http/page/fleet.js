@@ -107,7 +107,8 @@ export function drainProgress(drain, now) {
   }[phase];
   const until = drain['until-ms'];
   const end = phase === 'returning' ? '' : until < now ? `, expected back ${span(now - until)} ago` : `, until ${utc(until)}`;
-  return [text, end, reason && ` (${reason})`, waits(drain)];
+  const undrain = drain['until-undrain'] && phase !== 'returning' ? '; only undrain ends the drain' : '';
+  return [text, end, reason && ` (${reason})`, undrain, waits(drain)];
 }
 
 export function waits({ waits = [], 'waits-ms': ms }) {

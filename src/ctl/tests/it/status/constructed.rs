@@ -373,6 +373,7 @@ impl ConstructedFleet {
             reason: "kernel update".into(),
             partly: false,
             write_loss: false,
+            until_undrain: false,
             ignored_proxies: BTreeSet::new(),
             copies: self.state.groups().map(copies).collect(),
         };

@@ -83,7 +83,7 @@ impl PlannedWorkReconciler {
 }
 
 /// Returns why a primary is not moved back.
-fn stays(fleet: &ReconcilePass<'_>, group: &Group, taken: &DrainedPrimary) -> Option<&'static str> {
+pub(super) fn stays(fleet: &ReconcilePass<'_>, group: &Group, taken: &DrainedPrimary) -> Option<&'static str> {
     if group.primary == taken.address {
         return Some("the primary is already there");
     }

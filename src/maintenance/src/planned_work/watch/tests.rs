@@ -12,6 +12,7 @@ use crate::planned_work::instances::GroupView;
 use crate::planned_work::{DrainBlocker, DrainBlockerKind, DrainPlan, PlannedRow, check_drain};
 
 mod confirmed_writes;
+mod drain_end;
 mod next_primary;
 mod silent_proxies;
 mod wishes;
@@ -294,6 +295,7 @@ fn a_proxy_that_does_not_follow_holds_the_next_step_unless_it_is_ignored() {
         reason: change.reason.clone(),
         partly: false,
         write_loss: false,
+        until_undrain: false,
         ignored_proxies: change.ignored_proxies.clone(),
         copies: BTreeMap::from([(drained.group().id, BTreeSet::from([THERE]))]),
     };

@@ -28,6 +28,7 @@ pub(super) fn commands() -> Vec<Command> {
         reason: "kernel update".into(),
         partly: true,
         write_loss: true,
+        until_undrain: false,
         ignored_proxies: BTreeSet::from(["10.1.9.4:22121".to_owned()]),
         copies: BTreeMap::from([(GroupId(7), BTreeSet::from([v4(2)]))]),
     };
@@ -153,6 +154,7 @@ fn drain(stage: DrainStage) -> Drain {
         stage,
         partly: true,
         write_loss: true,
+        until_undrain: false,
         ignored_proxies: BTreeSet::from(["10.1.9.4:22121".to_owned()]),
         primaries: BTreeMap::from([(GroupId(7), taken)]),
     }

@@ -332,6 +332,7 @@ fn no_instance_leaves_while_the_copy_that_stays_is_on_a_drained_host() {
         reason: "reboot".into(),
         partly: false,
         write_loss: false,
+        until_undrain: false,
         ignored_proxies: BTreeSet::new(),
         copies: BTreeMap::from([(moving.group().id, BTreeSet::from([OLD]))]),
     };
