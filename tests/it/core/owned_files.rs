@@ -52,11 +52,10 @@ fn a_group_whose_files_are_never_rewritten_recovers_from_restarts() {
     assert_eq!(files(&group), templates);
 }
 
-#[test]
-fn with_a_template_without_replicaof_only_a_write_to_a_restarted_replica_is_reported() {
-    let Some(lab) = Lab::open() else { return };
-    let mut cluster = Cluster::start(&lab, 1);
-    let members = (0..3).map(|_| Redis::start(&lab, &["appendonly yes"])).collect();
+/// Starts a group whose instances all restart as masters.
+fn start_without_replicaof(lab: &Lab) -> (Cluster, Group) {
+    let mut cluster = Cluster::start(lab, 1);
+    let members = (0..3).map(|_| Redis::start(lab, &["appendonly yes"])).collect();
     let mut group = Group { name: "alpha".to_owned(), members };
     let port = group.members[0].port;
     for replica in &group.members[1..] {
@@ -66,6 +65,33 @@ fn with_a_template_without_replicaof_only_a_write_to_a_restarted_replica_is_repo
     group.wait_all_follow(port);
     cluster.monitor(&group, 1_000);
     assert_eq!(cluster.nodes[0].run(&["group", "set", "alpha", "config-rewrite=no"]).0, 0);
+    (cluster, group)
+}
+
+#[test]
+fn a_power_cut_is_one_doubt_however_many_replicas_restart_as_masters() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut cluster, mut group) = start_without_replicaof(&lab);
+    wait_whole(&mut cluster, &group);
+    wait_until("the append-only files are written", SOON, || {
+        group
+            .members
+            .iter()
+            .all(|redis| redis.info("aof_rewrite_in_progress") == "0" && redis.info("aof_rewrite_scheduled") == "0")
+    });
+    cluster.nodes[0].kill();
+    group.members.iter_mut().for_each(Redis::kill);
+    group.members.iter_mut().for_each(Redis::restart);
+    cluster.start_all();
+    wait_whole(&mut cluster, &group);
+    let (_, listed) = cluster.nodes[0].run(&["lost"]);
+    assert!(cluster.nodes[0].lost_entries().len() == 1 && listed.contains("it was a replica"), "{listed}");
+}
+
+#[test]
+fn with_a_template_without_replicaof_only_a_write_to_a_restarted_replica_is_reported() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut cluster, mut group) = start_without_replicaof(&lab);
     let templates = files(&group);
     for index in [1, 2] {
         group.members[index].kill();

@@ -22,7 +22,7 @@ use cfgserver_model::text::count;
 use cfgserver_model::writes::is_known_write;
 use cfgserver_model::{
     Address, AofState, DurationMs, Fork, Group, InstanceConnectInfo, InstanceInfo, LossCount, LostWrites,
-    NodeLostWritesFile, Role, RunId, Switch, Verdict, WriteLoss, has_writes_between,
+    NodeLostWritesFile, Role, RunId, StaleReason, Switch, Verdict, WriteLoss, has_writes_between,
 };
 use cfgserver_state::Command;
 
@@ -142,6 +142,10 @@ impl PendingResync<'_> {
                 let since = Fork::of(info).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
                     None if has_only_copies && writes == WritePause::Paused => return (writes, None),
+                    // Without a saved role, a replica restarts as a master. Until it takes a write, it has only a replica's data.
+                    None if own.switch.is_none() && self.is_restarted_member() && writes == WritePause::Paused => {
+                        (unknown(WriteLoss::REPLICA_WITHOUT_POSITION, None), None)
+                    }
                     None => (unknown(why, None), None),
                     Some(found) => found,
                 }
@@ -238,6 +242,14 @@ impl PendingResync<'_> {
             _ => format!("{} {}", count(writes, "write"), WriteLoss::LACKED),
         };
         Some(unknown(&format!("{why}{}{taken}", WriteLoss::TAKEN), None))
+    }
+
+    /// Whether the record shows no more than a restart: it may be from before the restart, or from after it.
+    fn is_restarted_member(&self) -> bool {
+        self.group
+            .members
+            .get(&self.address)
+            .is_some_and(|member| member.synced || member.old == Some(StaleReason::Restarted))
     }
 
     /// Whether the instance has never been a full member of the group. A former primary does not

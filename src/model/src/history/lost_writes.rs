@@ -150,6 +150,8 @@ impl WriteLoss {
     pub const ONLY_DELETIONS: &str = "it has deleted keys that may have expired";
     /// How the reason begins if the instance was a replica.
     pub const OF_REPLICA: &str = "it was a replica with";
+    /// The reason if a replica's data has no position that can be compared, as after a start from an append-only file.
+    pub const REPLICA_WITHOUT_POSITION: &str = "it was a replica with a history that the primary may lack";
     /// How the reason ends if a primary of joined pools had no keeper.
     pub const UNKEPT: &str = "no keeper was connected to it";
 

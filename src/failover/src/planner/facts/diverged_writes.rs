@@ -156,7 +156,7 @@ pub fn surplus_report(
     }
     let why = match bytes {
         Some(_) => format!("{} more than the new primary", WriteLoss::OF_REPLICA),
-        None => format!("{} a history that the primary may lack", WriteLoss::OF_REPLICA),
+        None => WriteLoss::REPLICA_WITHOUT_POSITION.to_owned(),
     };
     Some(LostWrites {
         instance: address,
