@@ -29,6 +29,7 @@ mod access;
 mod certificates;
 mod confirmed_writes;
 mod credentials;
+mod declared;
 mod disputes;
 mod document;
 mod down;

@@ -159,10 +159,11 @@ fn is_healthy(primary: Address, fields: &Fields<'_>) -> bool {
     let port = primary.port.to_string();
     // A host name cannot be compared with the primary's address, so only an IP address can exclude a replica.
     let host: Option<IpAddr> = fields.get("master-host").and_then(|host| host.parse().ok());
-    serves_reads(fields)
-        && fields.get("master-link-status") == Some("ok")
-        && host.is_none_or(|host| host.to_canonical() == primary.ip)
-        && fields.get("master-port") == Some(port.as_str())
+    let names_primary =
+        host.is_none_or(|host| host.to_canonical() == primary.ip) && fields.get("master-port") == Some(port.as_str());
+    // Only the nodes can tell a second address of the primary from an unrelated instance.
+    let is_vouched_for = fields.get("in-sync-at-other-address") == Some("1");
+    serves_reads(fields) && fields.get("master-link-status") == Some("ok") && (names_primary || is_vouched_for)
 }
 
 /// Channels whose events can change a group's primary.
@@ -374,6 +375,23 @@ mod tests {
         ]);
         assert_eq!(read_healthy_replicas(at(1), &answer), Ok([2, 7, 10, 11].map(at).into()));
         assert_eq!(read_unreadable(&answer), [3, 4, 8, 12, 13].map(at).into());
+    }
+
+    #[test]
+    fn a_replica_at_a_second_address_of_the_primary_is_healthy_if_the_nodes_say_so() {
+        let replica = |port: &'static str, flags: &'static str| {
+            map(&[
+                ("ip", "10.0.0.1"),
+                ("port", port),
+                ("flags", flags),
+                ("master-link-status", "ok"),
+                ("master-host", "10.9.0.1"),
+                ("master-port", "9"),
+                ("in-sync-at-other-address", "1"),
+            ])
+        };
+        let answer = Reply::Array(vec![replica("2", "slave"), replica("3", "s_down,slave")]);
+        assert_eq!(read_healthy_replicas(at(1), &answer), Ok([at(2)].into()));
     }
 
     #[test]

@@ -92,6 +92,7 @@ pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -
         member,
         sheds_reads: view.state.sheds_reads(group, *address, moment(view).times.wall),
         is_remote: false,
+        primary_info: seen.get(&group.primary).and_then(|sighting| sighting.last_info.as_deref()),
         sighting: seen.get(address),
         moment: moment(view),
     };

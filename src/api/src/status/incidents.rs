@@ -18,7 +18,7 @@ use super::findings::finding;
 use super::judge::{has_successor, without_primary};
 use super::stuck_replicas::why_stuck;
 use super::suspects::{PrimaryTrouble, Suspect};
-use super::{Finding, Kind, StatusInput, credentials, disputes};
+use super::{Finding, Kind, StatusInput, credentials, declared, disputes};
 
 /// A probe looks for Sentinels every ten seconds.
 const SENTINELS_FOUND_MS: DurationMs = 15_000;
@@ -131,6 +131,9 @@ impl<'a> Incident<'a> {
             && !has_successor(sources, group, seen)
         {
             add(Kind::UnknownReplica, None, text);
+        }
+        if let Some(text) = declared::missing_instances(sources.state, group) {
+            add(Kind::MissingInstance, None, text);
         }
         if !group.config.outside.is_empty() {
             for address in group.members.keys().filter(|address| group.outside_address(**address).is_none()) {

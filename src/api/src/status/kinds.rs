@@ -204,6 +204,8 @@ kinds! {
     ReplicaStuck = "replica-stuck", Degraded, Instance, Verbs("cannot sync", "cannot sync"), WHY;
     UnknownReplica = "unknown-replica", Degraded, Group,
         Verbs("has a replica that is not monitored", "have replicas that are not monitored"), WHY;
+    MissingInstance = "missing-instance", Degraded, Group,
+        Verbs("has fewer instances than declared", "have fewer instances than declared"), WHY;
     SecondMaster = "second-master", Degraded, Instance, Verbs("is a second master", "are second masters"), WHY;
     Unmanaged = "unmanaged", Degraded, Group,
         Verbs("has nothing that would fail it over", "have nothing that would fail them over"), WHY;

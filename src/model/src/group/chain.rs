@@ -29,6 +29,22 @@ impl Group {
         self.upstream(info) == Some(self.primary)
     }
 
+    /// Whether a replica is linked to the primary at another address than the recorded one, as on a network for replication. The
+    /// nodes need not know or reach that address: the replica then has the replication id of `of_primary`, the primary's INFO.
+    pub fn is_linked_at_other_address(&self, info: &InstanceInfo, of_primary: &InstanceInfo) -> bool {
+        let Some(source) = info.primary.filter(|source| *source != self.primary) else {
+            return false;
+        };
+        let member = self.canonical_address(source);
+        let is_chained = self.keeper == Some(source) || member != self.primary && self.members.contains_key(&member);
+        let has_same_history = match (&info.lineage, &of_primary.lineage) {
+            (Some(own), Some(primarys)) => own.replid == primarys.replid,
+            _ => false,
+        };
+        let is_linked = info.role == Role::Replica && info.primary_link_up;
+        is_linked && !is_chained && of_primary.role == Role::Primary && has_same_history
+    }
+
     /// Returns the instance that a replica is configured to replicate from.
     pub fn upstream(&self, info: &InstanceInfo) -> Option<Address> {
         let named = || self.member_named(&HostName::new(&info.primary_host).ok()?, info.primary_port);
@@ -112,8 +128,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::ReplicaLine;
     use crate::testing::{ADDRESSES, group, healthy_info, member};
+    use crate::{Lineage, ReplicaLine};
 
     const PRIMARY: Address = ADDRESSES[0];
     const BRIDGE: Address = ADDRESSES[1];
@@ -160,5 +176,32 @@ mod tests {
         let mut cut_off = of_bridge.clone();
         cut_off.primary_link_up = false;
         assert!(!group.is_linked(&behind_it, |_| Some(&cut_off)));
+    }
+
+    #[test]
+    fn a_link_to_an_unknown_address_counts_only_with_the_history_of_the_primary() {
+        let mut group = group();
+        group.members.insert(ADDRESSES[2], member("c"));
+        let second = Address { port: 1, ..group.primary };
+        let of_primary = healthy_info("a", Role::Primary);
+        let replica = InstanceInfo {
+            primary: Some(second),
+            lineage: of_primary.lineage.clone(),
+            ..healthy_info("b", Role::Replica)
+        };
+        assert!(group.is_linked_at_other_address(&replica, &of_primary));
+
+        let unrelated = Some(Lineage { replid: "unrelated".into(), replid2: None });
+        for other in [
+            InstanceInfo { lineage: unrelated, ..replica.clone() },
+            InstanceInfo { primary_link_up: false, ..replica.clone() },
+            InstanceInfo { primary: Some(ADDRESSES[2]), ..replica.clone() },
+            InstanceInfo { primary: Some(group.primary), ..replica.clone() },
+        ] {
+            assert!(!group.is_linked_at_other_address(&other, &of_primary), "{other:?}");
+        }
+        // Right after a failover, the last INFO of the new primary still has the history of the old one.
+        let not_promoted_yet = InstanceInfo { role: Role::Replica, ..of_primary };
+        assert!(!group.is_linked_at_other_address(&replica, &not_promoted_yet));
     }
 }

@@ -187,6 +187,8 @@ pub struct ReplicaEntry<'a> {
     pub sheds_reads: bool,
     /// Whether the client is an agent in another region than the replica.
     pub is_remote: bool,
+    /// The primary's last `INFO`.
+    pub primary_info: Option<&'a InstanceInfo>,
     pub sighting: Option<&'a Sighting>,
     pub moment: RenderTime,
 }
@@ -268,6 +270,12 @@ impl ReplicaEntry<'_> {
         fields.host_name(self.group, self.address, self.naming);
         if self.sheds_reads {
             fields.put("sheds-reads", 1);
+        }
+        let info = self.sighting.and_then(|sighting| sighting.last_info.as_deref());
+        if let (Some(info), Some(of_primary)) = (info, self.primary_info)
+            && self.group.is_linked_at_other_address(info, of_primary)
+        {
+            fields.put("in-sync-at-other-address", 1);
         }
         if self.is_remote {
             fields.put("remote", 1);

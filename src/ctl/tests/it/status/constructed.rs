@@ -15,7 +15,7 @@ use cfgserver_model::replies::parse_info;
 use cfgserver_model::ring::RingConfig;
 use cfgserver_model::{
     Address, ClockReading, ClusterId, DurationMs, FailoverAbortReason, FailoverKind, Group, GroupId, GroupName,
-    Instant, Lineage, LinkState, LossCount, LostWrites, Member, Node, NodeId, Role, RunId, Setting, Sighting,
+    Instant, Lineage, LinkState, LossCount, LostWrites, Member, Node, NodeId, Revision, Role, RunId, Setting, Sighting,
     Sightings, Timestamp, Verdict, WriteLoss, WriteRefusal,
 };
 use cfgserver_protocol::{NodeStatus, PeerStatus};
@@ -151,7 +151,11 @@ impl ConstructedFleet {
         assert!(!matches!(outcome, CommandOutcome::Rejected(_)), "{outcome:?}");
     }
 
-    fn group(&self, name: &str) -> Arc<Group> {
+    pub(super) fn revision(&self) -> Revision {
+        self.state.revision()
+    }
+
+    pub(super) fn group(&self, name: &str) -> Arc<Group> {
         self.state.group_named(name).unwrap().clone()
     }
 
