@@ -25,13 +25,14 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 7] = [
+pub(crate) const ALL: [(&str, fn()); 8] = [
     ("cut-off-primary", cut_off_primary::accidents),
     ("cut-off-primary-under-run", cut_off_primary::under_run),
     ("last-host", cut_off_primary::look_alikes),
     ("cut-off-node", cut_off_node::follow),
     ("daily-tasks", daily_tasks::follow),
     ("sentinel", sentinel::follow),
+    ("sentinel-by-moves", sentinel::follow_by_moves),
     ("twemproxy", twemproxy::follow),
 ];
 
@@ -51,12 +52,17 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
 
 /// Starts three nodes on this port, with the first commands of the production checklist. Returns the rest of that page.
 fn start_nodes(machines: &[Machine; 3], port: u16) -> Page {
-    let mut page = Page::open("start/production-checklist.md");
-    let init = page.take("cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3");
-    let said = machines[0].types(&match port {
+    start_nodes_by(machines, |init| match port {
         26_379 => init,
         _ => format!("{}:{port}", init.trim_end().replace(',', &format!(":{port},"))),
-    });
+    })
+}
+
+/// Like [`start_nodes`], with the command that `adapt` makes of the checklist's `cfgserver init`.
+fn start_nodes_by(machines: &[Machine; 3], adapt: impl FnOnce(String) -> String) -> Page {
+    let mut page = Page::open("start/production-checklist.md");
+    let init = page.take("cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3");
+    let said = machines[0].types(&adapt(init));
     let steps = [page.take("install "), page.take("systemctl enable --now")];
     assert!(steps.iter().all(|step| said.contains(step)), "{said}");
     for machine in machines {

@@ -42,6 +42,7 @@ mod renamed;
 mod safety;
 mod scripts;
 mod secrets;
+mod sentinel_port;
 mod service_manager;
 mod shared_file;
 mod slow_restart;

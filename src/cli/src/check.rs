@@ -112,6 +112,15 @@ fn build(mut layer: Layer) -> anyhow::Result<ServeConfig> {
         check_port(("outside-listen", layer.outside_listen), other)?;
     }
     check_port(("outside-listen", layer.outside_listen), ("http-listen", layer.http_listen))?;
+    for other in [
+        (if tls.is_required { "tls-listen" } else { "listen" }, Some(listen)),
+        ("tls-listen", tls.listen),
+        ("proxy-listen", layer.proxy_listen),
+        ("outside-listen", layer.outside_listen),
+        ("http-listen", layer.http_listen),
+    ] {
+        check_port(("sentinel-listen", layer.sentinel_listen), other)?;
+    }
     if layer.outside_address.is_some() && layer.outside_listen.is_none() {
         bail!("outside-address is where clients reach outside-listen, which is not set");
     }
@@ -133,6 +142,7 @@ fn build(mut layer: Layer) -> anyhow::Result<ServeConfig> {
     Ok(ServeConfig {
         node_id: layer.node_id.map_or(1, BoundedInt::get),
         listen,
+        sentinel_listen: layer.sentinel_listen,
         proxy_listen: layer.proxy_listen,
         proxy_allow: layer.proxy_allow,
         outside_listen: layer.outside_listen,
@@ -417,6 +427,13 @@ mod tests {
         refused(&["proxy-listen = \"127.0.0.1:26379\""], fault);
         refused(&["proxy-listen = \"127.0.0.1:26379\"", "listen = \"0.0.0.0:26379\""], fault);
         refused(&["proxy-listen = \"127.0.0.1:26379\"", "listen = \"[::1]:26379\""], fault);
+    }
+
+    #[test]
+    fn sentinel_listen_needs_a_port_of_its_own() {
+        refused(&["sentinel-listen = \"0.0.0.0:26379\""], "must use a different port from listen");
+        let lines = ["sentinel-listen = \"0.0.0.0:7\"", "outside-listen = \"10.0.0.1:7\""];
+        refused(&lines, "must use a different port from outside-listen");
     }
 
     #[test]

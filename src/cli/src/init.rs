@@ -22,6 +22,7 @@ The cluster is protected, saves lost writes and has maintenance enabled, like ev
 
 Examples:
   cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3
+  cfgserver init --peers 10.0.0.1:26380,10.0.0.2:26380,10.0.0.3:26380 --sentinel-port 26379   # beside Sentinels
   cfgserver init --peers 127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381   # a trial on this machine
 
 Exit codes: 0 written, 1 refused or failed, 64 invalid command line.";
@@ -47,6 +48,10 @@ pub(super) struct InitArgs {
     /// Port of the web UI and the metrics [default: 26080; none in a trial]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
+    /// Port of the Sentinels that the nodes replace. Each node also takes it on its host, once it has been free for 10 s. The peers
+    /// need another port
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
 }
 
 /// The files of a new cluster, by name.
@@ -82,6 +87,31 @@ impl InitArgs {
         self.peers.addresses.values().all(HostPort::is_loopback)
     }
 
+    fn check_sentinel_port(&self, http_port: Option<u16>) -> anyhow::Result<()> {
+        let Some(port) = self.sentinel_port else {
+            return Ok(());
+        };
+        let peers = &self.peers.addresses;
+        if peers.values().any(|peer| peer.port == port) {
+            let other = port.checked_add(1).unwrap_or(HostPort::DEFAULT_NODE_PORT);
+            let moved: Vec<String> = peers.values().map(|peer| host_port(&peer.host, other).to_string()).collect();
+            anyhow::bail!(
+                "the nodes run beside the Sentinels at first, so they need another port than {port}, such as: {}",
+                shell::option("--peers", moved.join(","))
+            );
+        }
+        ensure!(http_port != Some(port), "--http-port must differ from --sentinel-port");
+        Ok(())
+    }
+
+    /// Returns the line with `sentinel-listen`, or nothing without `--sentinel-port`.
+    fn sentinel_line(&self, host: &str) -> String {
+        match self.sentinel_port {
+            Some(port) => format!("sentinel-listen = \"{}\"\n", host_port(host, port)),
+            None => String::new(),
+        }
+    }
+
     /// Returns one configuration for all hosts, or one for each node of a trial.
     fn node_files(&self, folder: &Path, admin: &PasswordHash) -> anyhow::Result<Files> {
         let addresses = &self.peers.addresses;
@@ -91,6 +121,7 @@ impl InitArgs {
             addresses.values().all(|peer| Some(peer.port) != http_port),
             "--http-port must differ from the port of the peers"
         );
+        self.check_sentinel_port(http_port)?;
         let config = |own: String, secret: &Path, data: &Path| {
             format!(
                 "# See man cfgserver-serve.\n{own}cluster-secret-file = {}\ndata-dir = {}\n\n\
@@ -108,9 +139,12 @@ impl InitArgs {
             let of_node = |(id, address): (&u64, &HostPort)| {
                 let listen = host_port(address.ip().map_or("127.0.0.1", |_| &address.host), address.port);
                 let mut own = format!("node-id = {id}\npeers = \"{}\"\nlisten = \"{listen}\"\n", self.peers);
-                // The nodes of a trial share one machine, so only the first gets the port.
-                if let Some(port) = self.http_port.filter(|_| addresses.keys().next() == Some(id)) {
-                    own += &format!("http-listen = \"{}\"\n", host_port(&listen.host, port));
+                // The nodes of a trial share one machine, so only the first gets these ports.
+                if addresses.keys().next() == Some(id) {
+                    own += &self.sentinel_line(&listen.host);
+                    if let Some(port) = self.http_port {
+                        own += &format!("http-listen = \"{}\"\n", host_port(&listen.host, port));
+                    }
                 }
                 (format!("node-{id}.toml"), config(own, folder, &folder.join(format!("data-{id}"))))
             };
@@ -125,9 +159,10 @@ impl InitArgs {
         let may_use_ipv6 = addresses.values().any(|peer| peer.ip().is_none_or(|ip| ip.is_ipv6()));
         let any = if may_use_ipv6 { "::" } else { "0.0.0.0" };
         let own = format!(
-            "peers = {}\nlisten = \"{}\"\nhttp-listen = \"{}\"\n",
+            "peers = {}\nlisten = \"{}\"\n{}http-listen = \"{}\"\n",
             quoted(Vec::from_iter(addresses.values().map(ToString::to_string)).join(",")),
             host_port(any, port),
+            self.sentinel_line(any),
             host_port(any, self.http_port.unwrap_or(HTTP_PORT))
         );
         Ok(vec![(NODE_FILE.to_owned(), config(own, Path::new(PACKAGE_FOLDER), Path::new(DATA_DIR)))])
@@ -165,11 +200,19 @@ impl InitArgs {
                 );
         }
         let hosts = Vec::from_iter(addresses.values().map(|peer| peer.host.as_str())).join(", ");
+        let first_groups = match self.sentinel_port {
+            Some(port) => format!(
+                "cfgserver import /etc/redis/sentinel.conf\n\nEach node takes port {port} once its host's Sentinel has been stopped for 10 s."
+            ),
+            None => "cfgserver group add NAME HOST:PORT".to_owned(),
+        };
         text + &format!(
-            "\nCopy {NODE_FILE} and {SECRET_FILE} to {hosts}. On each, as root:\n\n    \
+            "\nInstall the Debian package on {hosts}, and copy {NODE_FILE} and {SECRET_FILE} there. On each, as root:\n\n    \
              install -m 640 -g cfgserver {NODE_FILE} {SECRET_FILE} {PACKAGE_FOLDER}/\n    \
              systemctl enable --now --no-block cfgserver\n\n\
-             Then, on any of them, as root:\n\n    cfgserver group add NAME HOST:PORT\n\n\
+             Without the package, put the two files into {PACKAGE_FOLDER}, and have a service manager run cfgserver serve --config \
+             {PACKAGE_FOLDER}/{NODE_FILE} as a user who owns {DATA_DIR}.\n\n\
+             Then, on any of them, as root:\n\n    {first_groups}\n\n\
              To manage the cluster from another machine, as the user admin:\n\n    \
              install -D -m 600 -t ~/.config/cfgserver {} {}\n",
             path(client_file::NAME),
@@ -209,7 +252,7 @@ mod tests {
 
     fn init(peers: &str, dir: &Path) -> anyhow::Result<u8> {
         let (peers, dir) = (peers.parse().unwrap(), dir.to_owned());
-        InitArgs { peers, dir, protect_local: false, http_port: None }.run()
+        InitArgs { peers, dir, protect_local: false, http_port: None, sentinel_port: None }.run()
     }
 
     #[test]
@@ -238,6 +281,27 @@ mod tests {
         assert!(written.contains("http-listen = \"0.0.0.0:26080\""), "{written}");
         let packaged = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/packaging/debian/node.toml");
         assert!(fs::read_to_string(packaged).unwrap().contains(&format!("http-listen = \"127.0.0.1:{HTTP_PORT}\"")));
+    }
+
+    #[test]
+    fn the_port_of_sentinel_is_a_second_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let init = |peers: &str| {
+            let dir = folder.path().to_owned();
+            InitArgs {
+                peers: peers.parse().unwrap(),
+                dir,
+                protect_local: false,
+                http_port: None,
+                sentinel_port: Some(26_379),
+            }
+            .run()
+        };
+        let refusal = init("10.0.0.1,10.0.0.2").unwrap_err().to_string();
+        assert!(refusal.ends_with("--peers 10.0.0.1:26380,10.0.0.2:26380"), "{refusal}");
+        init("10.0.0.1:26380,10.0.0.2:26380").unwrap();
+        let written = fs::read_to_string(folder.path().join(NODE_FILE)).unwrap();
+        assert!(written.contains("\nlisten = \"0.0.0.0:26380\"\nsentinel-listen = \"0.0.0.0:26379\"\n"), "{written}");
     }
 
     #[test]

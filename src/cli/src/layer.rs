@@ -51,6 +51,10 @@ layer! {
         /// Address to listen on [default: 127.0.0.1:26379]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
         pub listen: Option<SocketAddr>,
+        /// Address of a Sentinel that this node replaces. The node also listens there, as on --listen, once the port has been free
+        /// for 10 s. Use the same port on every node [default: none]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub sentinel_listen: Option<SocketAddr>,
         /// Address of a second, read-only listener for Sentinel-aware proxies. It publishes only address changes, and only for
         /// groups that these proxies support. Must use a different port from --listen [default: none]
         #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
@@ -354,7 +358,7 @@ mod tests {
             let variable = format!("CFGSERVER_{}", option.to_uppercase().replace('-', "_"));
             let value = match option {
                 "listen" | "tls-listen" | "proxy-listen" | "outside-listen" | "outside-address" | "http-listen"
-                | "join" | "advertise" => "127.0.0.1:7",
+                | "sentinel-listen" | "join" | "advertise" => "127.0.0.1:7",
                 "peers" => "1=127.0.0.1:7",
                 "proxy-allow" => "10.0.0.0/8",
                 "log-level" => "warn",

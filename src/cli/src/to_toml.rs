@@ -49,6 +49,7 @@ fn table(config: &ServeConfig) -> Table {
         ("tls-ca-cert-file", tls.files.ca.as_ref().map(path)),
         ("tls-auth-clients", Some(keyword(&tls.files.auth_clients))),
         ("tls-peers", Some(yes_no(tls.to_peers))),
+        ("sentinel-listen", config.sentinel_listen.map(text)),
         ("proxy-listen", config.proxy_listen.map(text)),
         ("proxy-allow", config.proxy_allow.as_ref().map(text)),
         ("outside-listen", config.outside_listen.map(text)),
@@ -147,7 +148,7 @@ mod tests {
             "{secret}initial-password-file = \"{path}\"\ndefault-password-file = \"{path}\"\nrun-password-file = \"{path}\"\npeers = \"1=127.0.0.1:26379\"\nprotected = \"no\"\ninitial-defaults = \"down-after-milliseconds=700\""
         )));
         let joining = to_toml(&read(&format!(
-            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\noutside-listen = \"127.0.0.1:3\"\noutside-address = \"db:3\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
+            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nsentinel-listen = \"127.0.0.1:2\"\noutside-listen = \"127.0.0.1:3\"\noutside-address = \"db:3\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\ninitial-maintenance = \"yes\"\ninitial-protect-local = \"yes\"\ninitial-admin-hash = \"{:064}\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\"",
             1
         )));
         let shown = founding + &joining + &secured;

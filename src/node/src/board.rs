@@ -87,6 +87,8 @@ pub struct Board {
     settled: watch::Sender<StartupProgress>,
     paused: watch::Sender<PausedPrimaries>,
     is_release_wanted: AtomicBool,
+    /// Whether the node has taken the port of `sentinel-listen`.
+    pub(crate) has_sentinel_port: AtomicBool,
     runtime_settings: ArcSwap<RuntimeSettings>,
     scripts: ArcSwap<Vec<PendingScript>>,
     foreigners: Mutex<ForeignSentinels>,
@@ -124,6 +126,7 @@ impl Board {
             status: ArcSwap::from_pointee(status),
             paused: watch::Sender::new(Arc::default()),
             is_release_wanted: AtomicBool::new(false),
+            has_sentinel_port: AtomicBool::new(false),
             complaints: Mutex::default(),
             logins: Mutex::default(),
             awaited_logins: Mutex::default(),

@@ -27,6 +27,8 @@ pub struct ServeConfig {
     /// Additional listen address for Sentinel-aware proxies. Its port differs from that of
     /// `listen`.
     pub proxy_listen: Option<SocketAddr>,
+    /// The address of a Sentinel, at which the node also listens once that has stopped.
+    pub sentinel_listen: Option<SocketAddr>,
     /// The port that answers with outside addresses, and where clients reach it.
     pub outside_listen: Option<SocketAddr>,
     pub outside_address: Option<cfgserver_model::Endpoint>,

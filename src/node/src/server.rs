@@ -1,5 +1,5 @@
 //! The network server: one port and one protocol for clients, operators and peers, plus optional
-//! ports for Sentinel-aware proxies and HTTP monitoring.
+//! ports for Sentinel-aware proxies, for HTTP monitoring, and in place of a Sentinel.
 //!
 //! ```text
 //! listener -> registry -> connection: bytes -> requests -> Effect -> bytes, one write per batch
@@ -32,6 +32,7 @@ mod pause;
 mod prefix_warnings;
 mod proxy_clients;
 mod registry;
+mod sentinel_port;
 mod shared_replies;
 mod socket;
 mod survey;
@@ -71,6 +72,7 @@ use pause::Pauses;
 use prefix_warnings::PrefixWarnings;
 use proxy_clients::ProxyAllowlist;
 use registry::ConnectionRegistry;
+pub use sentinel_port::SentinelPort;
 use shared_replies::SharedReplies;
 pub use threads::ThreadCounts;
 use threads::Threads;
@@ -102,6 +104,7 @@ pub struct ServerParts {
     /// The RESP listeners, each with its mode. They share all limits.
     pub listeners: Vec<(Listener, ListenerMode)>,
     pub http: Option<HttpPort>,
+    pub sentinel: Option<SentinelPort>,
     /// Networks that may use the port for Sentinel-aware proxies; `None` allows all.
     pub proxy_allow: Option<Networks>,
     /// State, sightings and status that requests are answered from.
@@ -277,6 +280,10 @@ impl Server {
         for (listener, service) in listeners {
             let accepting = tasks.until_stopped(listener::accept(listener, service, shared.clone()));
             tasks.spawn_on("listener", shared.threads.first().handle(), accepting);
+        }
+        if let Some(sentinel) = parts.sentinel {
+            let serving = tasks.until_stopped(sentinel.serve(shared.clone()));
+            tasks.spawn_on("listener", shared.threads.first().handle(), serving);
         }
         tasks.spawn_until_stopped("counters", counters::sample(shared.clone()));
         tasks.spawn_until_stopped("users", users::watch_users(shared.clone()));

@@ -37,7 +37,7 @@ use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
 use crate::links::ConnectionLender;
 use crate::probe::{Probe, ProbeParts, ProbeSettings};
 use crate::script_runner::{ScriptPolicy, ScriptRunner, ScriptRunnerParts};
-use crate::server::{ConnectionLimit, HttpPort, Server, ServerOptions, ServerParts};
+use crate::server::{ConnectionLimit, HttpPort, SentinelPort, Server, ServerOptions, ServerParts};
 
 /// Timeout for the leadership transfer when the leader stops. It takes four round trips between
 /// nodes, of up to 200 ms each by default.
@@ -141,6 +141,7 @@ impl Node {
             my_id: my_id.clone(),
             run_id: random::hex::<20>()?,
             listen: config.listen.to_string(),
+            sentinel_port: config.sentinel_listen.map(|address| address.port()),
             started: clock.now(),
             process_id: std::process::id(),
             config_file: config.config_file.as_ref().map_or_else(String::new, |path| path.display().to_string()),
@@ -229,7 +230,8 @@ impl Node {
             let saving = proxies::save(board.clone(), dir, clock);
             tasks.spawn("saved proxies", until(tasks.stopping(), saving));
         }
-        let closing = Box::pin(crate::closing::close_when_safe(board.clone(), handle.clone(), parts.directory, clock));
+        let closing =
+            Box::pin(crate::closing::close_when_safe(board.clone(), handle.clone(), parts.directory.clone(), clock));
         tasks.spawn("closing", until(tasks.stopping(), closing));
         let sending = proxies::sync_with_leader(board.clone(), handle.clone(), config.node_id, clock);
         tasks.spawn("proxies", until(tasks.stopping(), sending));
@@ -258,9 +260,17 @@ impl Node {
         }
         let open = unless_taken(ports.http.map(Port::listen).transpose())?.flatten();
         let http = config.http_listen.map(|address| HttpPort { address, open, tls: tls.clone(), policy });
+        let sentinel = config.sentinel_listen.map(|address| SentinelPort {
+            address,
+            mode: listener_mode,
+            tls: tls.clone(),
+            policy,
+            directory: parts.directory,
+        });
         let server = Server::start(ServerParts {
             listeners,
             http,
+            sentinel,
             proxy_allow: config.proxy_allow.clone(),
             board: board.clone(),
             hub,
@@ -339,8 +349,14 @@ fn shown(listen: Option<SocketAddr>) -> String {
 }
 
 fn listens_on_loopback(config: &ServeConfig) -> bool {
-    let ports =
-        [Some(config.listen), config.tls.listen, config.proxy_listen, config.outside_listen, config.http_listen];
+    let ports = [
+        Some(config.listen),
+        config.tls.listen,
+        config.sentinel_listen,
+        config.proxy_listen,
+        config.outside_listen,
+        config.http_listen,
+    ];
     ports.iter().flatten().all(|address| address.ip().to_canonical().is_loopback())
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod opinions;
 mod partition_pauses;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cfgserver_io::clock::Clock;
 use cfgserver_io::lock;
@@ -81,6 +82,7 @@ impl StatusUpdater {
             let awaited_logins = lock(&self.board.awaited_logins).clone();
             let status = NodeStatus {
                 awaited_logins,
+                has_sentinel_port: self.board.has_sentinel_port.load(Ordering::Relaxed),
                 ready: raft.ready && !lacks_password && !self.needs_maintenance,
                 stalled_since: self.probe.stalled_since(),
                 probe_latency: self.probe.latency(),

@@ -34,6 +34,10 @@ pub struct NodeStatus {
     pub run_id: String,
     /// The listen address, as `ip:port`.
     pub listen: String,
+    /// The port of `sentinel-listen`.
+    pub sentinel_port: Option<u16>,
+    /// Whether the node has taken that port.
+    pub has_sentinel_port: bool,
     pub process_id: u32,
     /// Configuration file; empty when there is none.
     pub config_file: String,

@@ -28,6 +28,11 @@ impl Page {
         next
     }
 
+    /// Leaves out everything before the first one that begins so.
+    pub(crate) fn skip_to(&mut self, beginning: &str) {
+        while self.left.pop_front_if(|next| !next.starts_with(beginning)).is_some() {}
+    }
+
     /// The command of the next example, which shows its output too.
     #[track_caller]
     pub(crate) fn take_example(&mut self, command: &str) -> String {

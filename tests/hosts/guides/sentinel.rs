@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::{Machine, Page, start_nodes};
+use super::{Machine, Page, start_nodes, start_nodes_by};
 
 /// The port of the nodes while the Sentinels run.
 const PORT: u16 = 26_380;
@@ -19,7 +19,22 @@ done
 echo stopped
 "#;
 
+/// How the nodes get the Sentinels' port.
+#[derive(Clone, Copy)]
+enum Way {
+    SentinelListen,
+    Moves,
+}
+
 pub(crate) fn follow() {
+    migrate(Way::SentinelListen);
+}
+
+pub(crate) fn follow_by_moves() {
+    migrate(Way::Moves);
+}
+
+fn migrate(way: Way) {
     let mut page = Page::open("start/migrating-from-sentinel.md");
     let watchers = [1, 2, 3].map(|id| Machine::new(&format!("watcher-{id}"), Ipv4Addr::new(10, 0, 0, id)));
     let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 0, 1, id)));
@@ -36,10 +51,19 @@ pub(crate) fn follow() {
     application.write("client.sh", CLIENT);
     application.starts("client", "sh client.sh");
 
-    start_nodes(&watchers, PORT);
+    let init = page.take("cfgserver init ");
+    match way {
+        Way::SentinelListen => start_nodes_by(&watchers, |_| init),
+        Way::Moves => start_nodes(&watchers, PORT),
+    };
     let person = &watchers[0];
     import(&mut page, person);
-    replace_sentinels(&mut page, &watchers);
+    let stop = page.take("systemctl disable --now redis-sentinel");
+    let check = page.take("cfgserver call INFO server");
+    match way {
+        Way::SentinelListen => replace_sentinels(&watchers, &stop, &check),
+        Way::Moves => move_nodes(&watchers, &stop),
+    }
     let plan = person.types(&page.take("cfgserver import --mode manage"));
     assert!(plan.contains("mode observe -> manage"), "{plan}");
     person.types(&page.take("cfgserver import --mode manage --apply"));
@@ -82,14 +106,30 @@ fn import(page: &mut Page, person: &Machine) {
     assert!(person.types(&list).contains("10.0.1.1:6379"));
 }
 
-fn replace_sentinels(page: &mut Page, watchers: &[Machine; 3]) {
-    let stop = page.take("systemctl disable --now redis-sentinel");
+fn replace_sentinels(watchers: &[Machine; 3], stop: &str, check: &str) {
+    watchers[0].types("systemctl restart redis-sentinel");
+    await_sentinels(watchers);
+    for watcher in watchers {
+        assert!(watcher.types(check).contains("cfgserver_sentinel_port_taken:0"));
+        watcher.types(stop);
+        watcher.until(check, "cfgserver_sentinel_port_taken:1");
+        watcher.until(LOOKUP, "10.0.1.1");
+    }
+    for port in [26_379, PORT] {
+        let listed = watchers[0].types(&format!("redis-cli -p {port} SENTINEL SENTINELS orders-1"));
+        assert_eq!(listed.matches(&format!("\nport\n{port}\n")).count(), 2, "{listed}");
+    }
+}
+
+fn move_nodes(watchers: &[Machine; 3], stop: &str) {
+    let mut page = Page::open("operations/membership.md");
+    page.skip_to("peers = ");
     let edited = page.take("peers = ");
     let restart = page.take("systemctl restart");
     let record = page.take("cfgserver node move 1 10.0.0.1:26379");
     for (index, watcher) in watchers.iter().enumerate() {
         let id = index + 1;
-        watcher.types(&stop);
+        watcher.types(stop);
         let config = watcher
             .types(&format!("cat {CONFIG}"))
             .replace(&format!("10.0.0.{id}:{PORT}"), &format!("10.0.0.{id}:26379"))

@@ -175,6 +175,21 @@ fn the_outside_port_requires_tls_together_with_tls_listen() {
 }
 
 #[test]
+fn the_port_of_a_sentinel_requires_tls_if_the_nodes_own_port_does() {
+    let Some((world, secured)) = Secured::open() else { return };
+    let port = world.port();
+    let mut node = Cluster::prepare(&world, 1).nodes.remove(0);
+    let options = secured.node_words("node");
+    node.add_words(&options.iter().map(String::as_str).collect::<Vec<_>>());
+    node.add_words(&["--sentinel-listen", &format!("127.0.0.1:{port}")]);
+    node.listen_by_tls();
+    node.start();
+    wait_until("the node takes the port", Duration::from_secs(30), || secured.call(port, &["PING"]) == "PONG");
+    let plain = Client::connect(port).unwrap().try_call(&["PING"]);
+    assert!(plain.as_ref().map_or(true, Value::is_error), "{plain:?}");
+}
+
+#[test]
 fn a_group_that_speaks_only_tls_fails_over() {
     let Some((world, secured)) = Secured::open() else {
         return;

@@ -317,6 +317,7 @@ impl Machine {
         ServeConfig {
             node_id: self.id,
             listen,
+            sentinel_listen: None,
             outside_listen: None,
             outside_address: None,
             proxy_listen: Some(SocketAddr::new(address(self.id), PORT + 1)),

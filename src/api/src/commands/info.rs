@@ -107,6 +107,10 @@ fn server(text: &mut InfoText, _: &Session, view: &View<'_>) {
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
     text.line("listener0", format_args!("name=tcp,bind={ip},port={port}"));
     text.line("cfgserver_version", env!("CARGO_PKG_VERSION"));
+    if let Some(port) = node.sentinel_port {
+        text.line("cfgserver_sentinel_port", port);
+        text.line("cfgserver_sentinel_port_taken", u8::from(node.has_sentinel_port));
+    }
 }
 
 fn clients(text: &mut InfoText, _: &Session, view: &View<'_>) {

@@ -1,11 +1,14 @@
 //! Read-only SENTINEL commands and ROLE, answered from this node's applied state and observations.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_failover::planner::failover_blocker;
 use cfgserver_model::resp::{Reply, encode_each};
-use cfgserver_model::{Address, Group, GroupName, HostName, HostPort, Instant, Role, Sighting, parse_outside_address};
+use cfgserver_model::{
+    Address, Group, GroupName, HostName, HostPort, Instant, Node, NodeId, Role, Sighting, parse_outside_address,
+};
 use cfgserver_protocol::PeerStatus;
 use cfgserver_state::scripts::{JobState, PendingScript};
 use cfgserver_state::sentinel::errors::{self, ThresholdMissed};
@@ -111,12 +114,10 @@ pub(super) fn sentinels(session: &mut Session, view: &View<'_>, args: &[Bytes]) 
     let group = answering(view, &args[2])?;
     let entries = view.other_nodes().map(|(id, node)| {
         let peer = view.peer(*id);
-        let shared = &view.state.header().shared;
-        let outside = shared.outside_address(*id).filter(|_| session.listener_mode() == ListenerMode::Outside);
         NodeEntry {
             id: *id,
             node,
-            announced: outside.unwrap_or_else(|| shared.announced_address(*id, node)),
+            announced: address_for_client(session, view, *id, node),
             down: view.peer_is_down(*id),
             contact_ms: peer.and_then(|peer| peer.contact_ms),
             leads: view.node.leader == Some(*id),
@@ -125,6 +126,27 @@ pub(super) fn sentinels(session: &mut Session, view: &View<'_>, args: &[Bytes]) 
         .render()
     });
     Ok(Effect::Reply(Reply::Array(entries.collect())))
+}
+
+/// Returns the host and the port at which this client reaches another node.
+fn address_for_client(session: &Session, view: &View<'_>, id: NodeId, node: &Node) -> (String, String) {
+    let shared = &view.state.header().shared;
+    if session.listener_mode() == ListenerMode::Outside
+        && let Some(outside) = shared.outside_address(id)
+    {
+        return outside;
+    }
+    let (host, port) = shared.announced_address(id, node);
+    // A firewall may admit a client of Sentinel's port to no other. On the other hosts, a Sentinel or a node has that port too.
+    let used_port = session.local().parse::<SocketAddr>().ok().map(|local| local.port());
+    let has_announce_port = shared.announced.get(&id).is_some_and(|announced| announced.port != 0);
+    let is_on_this_host = view.state.nodes().get(&view.node.id).is_some_and(|own| own.host() == node.host());
+    match view.node.sentinel_port {
+        Some(sentinel_port) if used_port == Some(sentinel_port) && !has_announce_port && !is_on_this_host => {
+            (host, sentinel_port.to_string())
+        }
+        _ => (host, port),
+    }
 }
 
 /// Handles SENTINEL CKQUORUM by counting the reachable nodes of the electorate. This is where an

@@ -96,6 +96,7 @@ impl StandaloneServer {
         let server = Server::start(ServerParts {
             listeners,
             http: None,
+            sentinel: None,
             proxy_allow: None,
             board: board.clone(),
             hub: hub.clone(),
