@@ -43,7 +43,9 @@ fn end(text: &[u8], now: Timestamp) -> Option<Timestamp> {
         _ => parse_unsigned(text)?,
     };
     let end = Timestamp(end_s.checked_mul(1000)?);
-    (end > now && end.0 - now.0 <= AHEAD_MS_MAX).then_some(end)
+    // The limit is rounded up like the end, or the longest duration would exceed it.
+    let latest = Timestamp(now.0.next_multiple_of(1000) + AHEAD_MS_MAX);
+    (end > now && end <= latest).then_some(end)
 }
 
 #[cfg(test)]
@@ -60,8 +62,8 @@ mod tests {
         assert_eq!(at("+30m"), Some(1_700_001_801_000));
         assert_eq!(at("+2h"), Some(1_700_007_201_000));
         assert_eq!(at("+2 min 55 s"), Some(1_700_000_176_000));
-        assert_eq!(at("+366d"), None, "rounded up, it is too far");
-        assert_eq!(at("+365d"), Some(1_731_536_001_000));
+        assert_eq!(at("+366d"), Some(1_731_622_401_000));
+        assert_eq!(at("+31622401s"), None, "a second more than the limit");
     }
 
     #[test]
