@@ -244,6 +244,12 @@ impl Board {
         self.scripts.store(Arc::new(scripts));
     }
 
+    /// Records that the last foreign Sentinel has left a group.
+    pub fn note_sentinels_left(&self, group: GroupId) {
+        lock(&self.foreigners).mark_left(group);
+        self.lists.invalidate();
+    }
+
     /// Records the hello message of a foreign Sentinel. Returns whether that Sentinel is new.
     pub fn note_hello(&self, hello: SentinelHello, now: Instant) -> bool {
         let (state, runtime_settings) = (self.state(), self.runtime_settings());
@@ -434,6 +440,10 @@ impl Sightings for Board {
 
     fn foreign_sentinels(&self, group: GroupId, now: Instant) -> Vec<Address> {
         lock(&self.foreigners).addresses(group, &self.runtime_settings(), now)
+    }
+
+    fn had_foreign_sentinel(&self, group: GroupId, now: Instant) -> bool {
+        lock(&self.foreigners).has_heard(group, &self.runtime_settings(), now)
     }
 }
 

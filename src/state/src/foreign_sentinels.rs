@@ -63,6 +63,7 @@ pub struct ForeignSentinels(BTreeMap<GroupId, BTreeMap<String, ForeignSentinel>>
 struct ForeignSentinel {
     address: Address,
     heard_at: Instant,
+    has_left: bool,
 }
 
 impl ForeignSentinels {
@@ -77,7 +78,7 @@ impl ForeignSentinels {
         self.0.retain(|group, _| state.group(*group).is_some());
         let known = self.0.entry(hello.group).or_default();
         let since = forgotten_before(runtime_settings, now);
-        known.retain(|_, one| one.heard_at >= since);
+        known.retain(|_, one| one.heard_at >= since && !one.has_left);
         // A Sentinel found by its connection name has only a prefix of its id, and no port.
         let same = |id: &&String| id.starts_with(&hello.id) || hello.id.starts_with(id.as_str());
         let before = known.keys().find(same).cloned();
@@ -96,8 +97,21 @@ impl ForeignSentinels {
             None => {}
         }
         let address = hello.address;
-        known.insert(hello.id, ForeignSentinel { address, heard_at: now });
+        known.insert(hello.id, ForeignSentinel { address, heard_at: now, has_left: false });
         is_new
+    }
+
+    /// Records that no Sentinel is connected to a group's primary any more.
+    pub fn mark_left(&mut self, group: GroupId) {
+        for one in self.0.get_mut(&group).into_iter().flat_map(BTreeMap::values_mut) {
+            one.has_left = true;
+        }
+    }
+
+    /// Whether a Sentinel of the group has been heard lately, even if it has left since.
+    pub fn has_heard(&self, group: GroupId, runtime_settings: &RuntimeSettings, now: Instant) -> bool {
+        let since = forgotten_before(runtime_settings, now);
+        self.0.get(&group).is_some_and(|known| known.values().any(|one| one.heard_at >= since))
     }
 
     /// Returns the addresses of the foreign Sentinels that monitor this group.
@@ -106,7 +120,7 @@ impl ForeignSentinels {
             return Vec::new();
         };
         let since = forgotten_before(runtime_settings, now);
-        known.values().filter(|one| one.heard_at >= since).map(|one| one.address).collect()
+        known.values().filter(|one| one.heard_at >= since && !one.has_left).map(|one| one.address).collect()
     }
 }
 
@@ -182,6 +196,20 @@ mod tests {
         assert!(!foreigners.record(found("abcdef01"), &state, &runtime_settings, Instant(60_000)));
         assert_eq!(shown(&foreigners, 100_000), [said.address], "it was seen since");
         assert!(foreigners.record(found("abcdef99"), &state, &runtime_settings, Instant(100_000)), "another one");
+    }
+
+    #[test]
+    fn a_sentinel_that_has_left_is_not_listed_but_may_be_restarting() {
+        let (state, settings) = (state(), RuntimeSettings::default());
+        let said = hello(&state, "10.0.9.9,26379,abc,0,g,10.0.0.1,6379,0").unwrap();
+        let mut foreigners = ForeignSentinels::default();
+        foreigners.record(said.clone(), &state, &settings, Instant(100_000));
+        foreigners.mark_left(said.group);
+        assert_eq!(foreigners.addresses(said.group, &settings, Instant(101_000)), []);
+        assert!(foreigners.has_heard(said.group, &settings, Instant(101_000)));
+        assert!(!foreigners.has_heard(said.group, &settings, Instant(161_000)));
+        assert!(foreigners.record(said.clone(), &state, &settings, Instant(102_000)));
+        assert_eq!(foreigners.addresses(said.group, &settings, Instant(102_000)), [said.address]);
     }
 
     #[test]

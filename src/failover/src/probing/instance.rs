@@ -76,6 +76,8 @@ pub struct InstanceProbe {
     /// When the next turn is due.
     turn_at: Instant,
     stalls_seen: u64,
+    /// Whether Sentinels were subscribed to the instance when they were last counted.
+    had_sentinels: bool,
     /// The version of the client name that the connections have.
     named: u64,
 }
@@ -151,6 +153,8 @@ pub enum ProbeAction {
     Announce(Event),
     /// Remember a Sentinel of another cluster that watches the instance.
     NoteSentinel(SentinelHello),
+    /// Record that the last Sentinel has left the primary.
+    SentinelsLeft,
     /// Write a line into the log.
     Log(ProbeLogEntry),
 }
@@ -202,6 +206,7 @@ impl InstanceProbe {
             attempted_at: now,
             turn_at: now,
             stalls_seen: turn.health.stall_count(),
+            had_sentinels: false,
             named: turn.name_version,
         }
     }
@@ -718,9 +723,15 @@ impl InstanceProbe {
     fn take_sentinels(&mut self, slot: ConnectionSlot, answer: &Reply, turn: &mut ProbeTurn<'_>) {
         match answer {
             Reply::Array(items) if matches!(items.get(1), Some(Reply::Integer(count)) if *count > 0) => {
+                self.had_sentinels = true;
                 self.send(slot, ProbeRequest::SentinelList, turn);
             }
-            Reply::Array(_) => self.sighting.shows_sentinels(true),
+            Reply::Array(_) => {
+                self.sighting.shows_sentinels(true);
+                if std::mem::take(&mut self.had_sentinels) {
+                    turn.actions.push(ProbeAction::SentinelsLeft);
+                }
+            }
             Reply::Error(text) => {
                 self.sighting.shows_sentinels(false);
                 if !is_temporary_error(text)

@@ -18,6 +18,8 @@ pub async fn check_no_foreign_sentinels(context: &dyn LeaderContext, name: &Grou
     let Some(group) = state.group_named(name.as_str()) else {
         return Ok(());
     };
+    // The probe then notices at once that the Sentinels are gone, so that maintenance does not wait for them.
+    context.request_info(group.id);
     let hosts = match sentinels_of(context, group).await {
         ObservedSentinels::From(hosts) => hosts,
         // An instance that hides its client list is no evidence of Sentinels, so it does not block the change.

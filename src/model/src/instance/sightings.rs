@@ -73,4 +73,9 @@ pub trait Sightings: Send + Sync {
     fn foreign_sentinels(&self, _group: GroupId, _now: Instant) -> Vec<Address> {
         Vec::new()
     }
+
+    /// Whether a foreign Sentinel monitors the group, or has left it so recently that it may only be restarting.
+    fn had_foreign_sentinel(&self, group: GroupId, now: Instant) -> bool {
+        !self.foreign_sentinels(group, now).is_empty()
+    }
 }

@@ -191,6 +191,7 @@ impl InstanceProbeTask {
             }
             ProbeAction::Announce(event) => shared.announce.announce(event),
             ProbeAction::NoteSentinel(hello) => self.note_sentinel(hello),
+            ProbeAction::SentinelsLeft => shared.board.note_sentinels_left(self.probe.context().group.id),
             ProbeAction::Log(finding) => self.log(&finding),
         }
         None

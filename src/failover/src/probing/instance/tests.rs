@@ -363,6 +363,20 @@ fn no_script_is_killed_before_busy_down_after() {
 }
 
 #[test]
+fn the_departure_of_the_last_sentinel_is_reported_once() {
+    let has_left = |action: &&ProbeAction| matches!(action, ProbeAction::SentinelsLeft);
+    let mut bench = bench(1);
+    bench.run(15_000, |slot, request| match request {
+        Sentinels => Some(Reply::Array(vec![Reply::bulk("channel"), Reply::Integer(1)])),
+        SentinelList => Some(Reply::bulk("addr=10.0.0.9:51000 name=sentinel-0123abcd-pubsub\n")),
+        request => well(1)(slot, request),
+    });
+    assert_eq!(bench.done().iter().filter(has_left).count(), 0);
+    bench.run(30_000, well(1));
+    assert_eq!(bench.done().iter().filter(has_left).count(), 1);
+}
+
+#[test]
 fn sentinels_are_listed_when_there_are_some_and_an_instance_that_does_not_tell_is_asked_rarely() {
     let mut bench = bench(1);
     bench.run(15_000, |slot, request| match request {
