@@ -167,17 +167,7 @@ impl<'a> Incident<'a> {
             add(Kind::UnsavedRole, Some(address), text);
         }
         for address in loopback_members(sources, group) {
-            let remedy = if address == group.primary {
-                format!(
-                    "Run cfgserver group remove {0}, and then cfgserver group add {0} with an address that all hosts reach",
-                    shell::operand(name)
-                )
-            } else {
-                format!(
-                    "Give it a replicaof, or a replica-announce-ip, that all hosts reach, and then run: cfgserver group reset {}",
-                    shell::operand(name)
-                )
-            };
+            let remedy = loopback_remedy(sources, group, address);
             let text = format!(
                 "of {name} is known by a loopback address, which means another instance on each host. {remedy}"
             );
@@ -207,6 +197,24 @@ impl<'a> Incident<'a> {
 
     fn subject(&self) -> String {
         self.instance.map_or_else(|| self.group.to_string(), |address| address.to_string())
+    }
+}
+
+/// A primary's address is corrected where the group came from: adding it by hand would lose the settings of its file.
+fn loopback_remedy(sources: &StatusInput<'_>, group: &Group, member: Address) -> String {
+    let name = shell::operand(&group.name);
+    if member != group.primary {
+        format!(
+            "Give it a replicaof, or a replica-announce-ip, that all hosts reach, and then run: cfgserver group reset {name}"
+        )
+    } else if sources.state.applied(group.id).is_some() {
+        format!("Run cfgserver group remove {name}, and then apply the fleet file with an address that all hosts reach")
+    } else if group.config.mode == GroupMode::Observe {
+        "Put an address that all hosts reach into the sentinel.conf, and then run: cfgserver import FILE --replace --apply".to_owned()
+    } else {
+        format!(
+            "Run cfgserver group remove {name}, and then cfgserver group add {name} with an address that all hosts reach"
+        )
     }
 }
 
@@ -253,7 +261,7 @@ fn is_unmanaged(sources: &StatusInput<'_>, group: &Group) -> bool {
         let since = own.watched_since.max(own.continuity.ready_at).max(own.role_since);
         own.verdict == Verdict::Up && own.shows_sentinels && sources.now.since(since) >= SENTINELS_FOUND_MS
     });
-    has_looked && sources.sightings.foreign_sentinels(group.id, sources.now).is_empty()
+    has_looked && !sources.sightings.had_foreign_sentinel(group.id, sources.now)
 }
 
 /// Whether a primary is reported as refusing writes because of `maxclients`.
