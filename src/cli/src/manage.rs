@@ -31,7 +31,7 @@ pub(super) enum GroupVerb {
 pub(super) enum ReplicaVerb {
     /// Make an empty instance a replica of a group, and wait until it is in sync
     Add(Box<MutationArgs<replica::AddOptions>>),
-    /// Detach a replica from its group; it keeps running
+    /// Detach a replica from its group; it keeps its data, but refuses reads and writes
     Remove(Box<MutationArgs<replica::RemoveOptions>>),
     /// Allow an instance that has left a group to be used in another
     Forget(Box<MutationArgs<replica::ForgetOptions>>),
