@@ -8,8 +8,9 @@
 //! ```
 //!
 //! Planning is deterministic and idempotent: after a plan has been applied, the next plan is empty.
-//! Only `run`, `sentinel_files`, `tls_only` and `watching` open files and connections.
+//! Only `run`, `admission`, `sentinel_files`, `tls_only` and `watching` open files and connections.
 
+mod admission;
 mod cluster_state;
 mod conf;
 mod directive;

@@ -2,6 +2,7 @@
 //!
 //! They reach nodes only over the network. This crate must not depend on the crates of a running node, or open a data directory.
 
+mod admission;
 pub mod call;
 pub mod changes;
 pub mod fleet_file;

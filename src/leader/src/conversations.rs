@@ -14,6 +14,7 @@
 //! are also made outside this module.
 
 mod access;
+mod admission;
 mod balance;
 mod checked_change;
 mod config_files;
@@ -50,6 +51,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use admission::admit_groups;
 use cfgserver_model::{Author, RequestedBy};
 use cfgserver_protocol::{PlannedRequest, WriteError, WriteReply};
 pub use config_files::record_supervised;
@@ -96,6 +98,7 @@ pub async fn handle_planned_request(
         PlannedRequest::RegionSwitch(request) => regions::switch(context, request, by).await,
         PlannedRequest::RegionTakeover(request) => regions::take_over(context, request, by).await,
         PlannedRequest::Members(request) => instance_changes::change(context, request, by).await,
+        PlannedRequest::CheckMembers(request) => instance_changes::dry_run(context, request).await,
         PlannedRequest::RedisCluster(request) => redis_clusters::request(context, request, by).await,
         PlannedRequest::Joined(request) => joined::handle_request(context, request, by).await,
         PlannedRequest::Missing(_) | PlannedRequest::Status => Ok(WriteReply::Accepted),

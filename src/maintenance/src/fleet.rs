@@ -11,6 +11,7 @@
 //! ([`ValueVerdict`]). This module does not parse the file or query instances; `cfgserver_state`
 //! applies the change.
 
+mod admission;
 mod cancelled;
 mod clients;
 mod compare;
@@ -36,6 +37,7 @@ mod sentinels;
 mod settings;
 mod splits;
 
+pub use admission::{InstanceSurvey, NewInstances, admit, state_with_candidates};
 pub use cancelled::discard_options;
 pub use compare::{ValueVerdict, compare};
 pub use effects::state_after;

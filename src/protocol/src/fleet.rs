@@ -160,6 +160,10 @@ pub struct FleetRequest {
     /// Whether the nodes may manage groups that Sentinels also monitor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub beside_sentinels: bool,
+    /// Only asks whether the groups would be admitted, each by its primary, as `CFG MONITOR` adds them. The rest of the fleet is ignored,
+    /// and nothing is applied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub admission: bool,
 }
 
 /// The option that permits applying a file that a later `apply` has superseded. The CLI then sends

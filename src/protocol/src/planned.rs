@@ -22,6 +22,8 @@ pub enum PlannedRequest {
     RegionTakeover(TakeoverRequest),
     /// `CFG REPLICA ADD` and `REMOVE`
     Members(MembersRequest),
+    /// `CFG REPLICA ADD` with `CHECK`. A separate variant, so that an older leader rejects the request instead of carrying it out.
+    CheckMembers(MembersRequest),
     /// `CFG REDIS-CLUSTER`
     RedisCluster(ClusterRequest),
     Joined(JoinedRequest),
@@ -41,7 +43,7 @@ impl PlannedRequest {
             Self::RegionSwitch(request) => &request.reason,
             Self::RegionTakeover(request) => &request.reason,
             Self::RedisCluster(request) => &request.reason,
-            Self::Members(_) | Self::Joined(_) | Self::Missing(_) | Self::Status => "",
+            Self::Members(_) | Self::CheckMembers(_) | Self::Joined(_) | Self::Missing(_) | Self::Status => "",
         }
     }
 }

@@ -42,7 +42,9 @@ pub(crate) fn follow() {
     let add = add.replace("10.0.0.1", "10.0.1.1");
     is_refused(&nodes[0], "cfgserver group add local 127.0.0.1:6379", "several hosts");
     is_refused(&nodes[0], "cfgserver group add local 0.0.0.0:6379", "several hosts");
-    nodes[0].types("echo sentinel monitor local 127.0.0.1 6379 2 > local.conf && cfgserver import local.conf --apply");
+    nodes[0].types("echo sentinel monitor local 127.0.0.1 6379 2 > local.conf");
+    is_refused(&nodes[0], "cfgserver import local.conf --apply", "several hosts");
+    nodes[0].types("cfgserver call SENTINEL MONITOR local 127.0.0.1 6379 2");
     nodes[1].until("cfgserver status --json || true", "loopback-address");
     nodes[0].types("cfgserver group remove local --yes");
     let said = nodes[0].types(&add);

@@ -1,5 +1,6 @@
 //! Moving over from Redis Sentinel, and back.
 
+mod admission;
 mod command_line;
 mod files;
 mod replayed;

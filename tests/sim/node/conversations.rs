@@ -111,7 +111,7 @@ impl Node {
             PlannedRequest::Balance(_) => "operator: balance",
             PlannedRequest::RegionSwitch(_) => "operator: region switch",
             PlannedRequest::RegionTakeover(_) => "operator: region takeover",
-            PlannedRequest::Members(_) => "operator: instances of a group",
+            PlannedRequest::Members(_) | PlannedRequest::CheckMembers(_) => "operator: instances of a group",
             PlannedRequest::Joined(_) => "operator: joined pools",
             PlannedRequest::Status => "operator: status",
             PlannedRequest::RedisCluster(_) | PlannedRequest::Missing(_) => "operator: Redis Cluster",

@@ -125,6 +125,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         keepers: &[],
         wall: state.header().now,
         new_instances: &BTreeMap::new(),
+        admission: &Default::default(),
         keys: &|_| None,
         joining_instances: &JoiningInstances::new(),
         data: &|_| JoinRequirements::default(),

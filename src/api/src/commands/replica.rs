@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Endpoint, Group, GroupName};
+use cfgserver_protocol::MembershipAction::{Join, JoinAndDiscard, Leave};
+use cfgserver_protocol::PlannedRequest::{CheckMembers, Members};
 use cfgserver_protocol::{MembersRequest, MembershipAction, PlannedRequest, Write};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{MembersChange, PlannedWorkChange};
@@ -14,15 +16,17 @@ use crate::commands::sentinel_write::write;
 use crate::commands::{Effect, Session};
 use crate::view::View;
 
-/// `ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>`
+/// `ADD <group> <host:port> [DISCARD-DATA] [CHECK]|REMOVE <group> <host:port>|FORGET <host:port>`
 pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     require_trusted_client(session, view)?;
     let is = |place: usize, word: &str| args.get(place).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
     match args.len() {
         4 if is(2, "forget") => forget(view, &args[3]),
-        5 if is(2, "add") => ask(args, MembershipAction::Join),
-        6 if is(2, "add") && is(5, "discard-data") => ask(args, MembershipAction::JoinAndDiscard),
-        5 if is(2, "remove") => ask(args, MembershipAction::Leave),
+        5 if is(2, "add") => ask(args, Join, Members),
+        6 if is(2, "add") && is(5, "check") => ask(args, Join, CheckMembers),
+        6 if is(2, "add") && is(5, "discard-data") => ask(args, JoinAndDiscard, Members),
+        7 if is(2, "add") && is(5, "discard-data") && is(6, "check") => ask(args, JoinAndDiscard, CheckMembers),
+        5 if is(2, "remove") => ask(args, Leave, Members),
         _ => Err(errors::subcommand_syntax("CFG", &args[1])),
     }
 }
@@ -37,11 +41,11 @@ fn place(text: &[u8]) -> Result<Endpoint, Reply> {
     place.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }
 
-fn ask(args: &[Bytes], wish: MembershipAction) -> Result<Effect, Reply> {
+fn ask(args: &[Bytes], wish: MembershipAction, kind: fn(MembersRequest) -> PlannedRequest) -> Result<Effect, Reply> {
     let group = GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
     let Endpoint { address, host } = place(&args[4])?;
     let request = MembersRequest { group, address, host, wish };
-    Ok(write(Write::Planned(Box::new(PlannedRequest::Members(request)))))
+    Ok(write(Write::Planned(Box::new(kind(request)))))
 }
 
 fn forget(view: &View<'_>, text: &[u8]) -> Result<Effect, Reply> {

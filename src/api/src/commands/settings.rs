@@ -26,11 +26,11 @@ pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>
     Ok(settings)
 }
 
-/// Checks a setting as far as that needs no node, for a dry run. Returns the error reply that a node would give.
-pub fn check_setting(option: &str, values: &[Bytes]) -> Result<(), Reply> {
+/// Parses a setting as far as that needs no node, for a dry run. Returns the error reply that a node would give.
+pub fn check_setting(option: &str, values: &[Bytes]) -> Result<Setting, Reply> {
     let option = option.as_bytes();
     let row = settings::find(option).ok_or_else(|| errors::unknown_option("SET", option))?;
-    read(None, row, option, values).map(drop)
+    read(None, row, option, values).map(|(setting, _)| setting)
 }
 
 /// Parses one setting and returns it with the remaining arguments. `option` is its name as the

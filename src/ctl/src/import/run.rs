@@ -3,7 +3,6 @@
 //!
 //! Parsing and planning are in the sibling modules.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -21,6 +20,7 @@ use cfgserver_protocol::BESIDE_SENTINELS;
 use cfgserver_redis::{Link, RedisReply, request};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
+use super::admission::Admission;
 use super::{ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, sentinel_files, tls_only, watching};
 use crate::import::{
     ClusterState, GroupPlan, ImportChange, ImportPlan, ImportSource, ReplyError, UserPlan, export, export_users,
@@ -33,8 +33,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a starting node to know its cluster.
 const READY_TIMEOUT_MS: DurationMs = 10_000;
 const READY_POLL_INTERVAL_MS: DurationMs = 100;
-const BEHIND_TLS: &str = "its primary accepts only TLS, but the source lacks tls-replication yes: add it with \
-    cfgserver group add NAME HOST:PORT --set tls=yes";
 /// Maximum number of refusals repeated on stderr. The printed plan lists all of them.
 const REFUSALS_SHOWN: usize = 20;
 /// Number of groups per pipelined batch of queries to a Sentinel.
@@ -77,11 +75,8 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
             leave_open(&mut plan.users, &known);
         }
     }
-    let mut behind_tls = BTreeSet::new();
-    if import.apply {
-        behind_tls = tls_only::among(&plan.new_primaries()).await;
-        plan.refuse(&behind_tls, BEHIND_TLS);
-    }
+    let admission = Admission::of(&to, &plan).await?;
+    admission.mark(&mut plan);
     say(&format!(
         "from {}\nto   cluster {} at {} (nodes: {})\n\n{}",
         import.origin_text(),
@@ -90,6 +85,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
         present.electorate,
         plan.to_text()
     ));
+    say(&admission.warnings());
     if plan.groups.is_empty() && plan.users.is_empty() {
         say(&format!("There is nothing to do: {}.\n", nothing(import, &plan)));
         return Ok(EXIT_OK);
@@ -110,7 +106,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
         say("There is nothing to do.\n");
         return Ok(EXIT_OK);
     }
-    let sentinels = watching::find_sentinels(&to, &plan).await;
+    let sentinels = watching::find_sentinels(&to, &plan, &admission.verdict).await;
     let is_refused = sentinels.any_found && !import.beside_sentinels;
     if !import.apply {
         say(&sentinels.text);
@@ -137,7 +133,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
         }
     })?;
     let mut again = make_plan(import, &source, &node.look().await?);
-    again.refuse(&behind_tls, BEHIND_TLS);
+    admission.mark(&mut again);
     if import.skip_refused {
         again.skip_refused();
     }

@@ -1,6 +1,5 @@
 //! `cfgserver group`.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,23 +7,26 @@ use cfgserver_api::commands::check_setting;
 use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, EXIT_PENDING, block_on, request};
 use cfgserver_client::login::{ClusterClient, error_text};
 use cfgserver_client::operator::Operator;
-use cfgserver_client::replies::{self, Fields, Info};
+use cfgserver_client::replies::{self, Fields};
 use cfgserver_client::terminal::{say_document, say_sanitized};
 use cfgserver_io::secret::Secret;
+use cfgserver_maintenance::fleet::{describe_sentinels, hidden_sentinels_warning, sentinel_conflict_warning};
 use cfgserver_model::replies::ConnectionRefusal;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{
-    self, AUTH_PASS, AUTH_USER, BUSY_DOWN_AFTER, DOWN_AFTER, OTHER_AUTH_PASS, REFUSED_AFTER, SettingValueKind, TABLE,
+    self, AUTH_PASS, AUTH_USER, BUSY_DOWN_AFTER, DOWN_AFTER, MODE, OTHER_AUTH_PASS, REFUSED_AFTER, SettingValueKind,
+    TABLE, mode_name,
 };
 use cfgserver_model::text::{count, format_duration, shell};
-use cfgserver_model::{DurationMs, GroupName, HostPort, SetupFault, means_own_host, parse_duration};
-use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME};
+use cfgserver_model::{DurationMs, Endpoint, GroupMode, GroupName, HostPort, Setting, SetupFault, parse_duration};
+use cfgserver_state::sentinel::errors::{ErrorReplyKind, INVALID_GROUP_NAME, INVALID_HOST};
 use clap::Args;
 use serde_json::json;
 
 use super::password::check_login;
 use super::{Change, ChangeOptions, Confirmation, node, query, refused};
-use crate::changes::{is_own, parse_duration_arg, resolve_host, run_command};
+use crate::admission::{self, Candidate, Verdict};
+use crate::changes::{parse_duration_arg, run_command};
 use crate::status::{self, StatusOptions, StatusView};
 
 pub const HELP: &str = "\
@@ -37,13 +39,14 @@ Examples:
   cfgserver group show orders
 
 add also checks how Redis is configured, and warns. It changes no file. Repeat it to check again.
+A group that Sentinels still monitor is only observed.
 
 Exit codes: 0 done, 2 something needs attention, 1 refused or failed, 64 invalid command line.";
 
 const REDIS_PORT: u16 = 6_379;
 /// How long `add` waits for the nodes to reach the primary.
-const FIRST_CONTACT_POLLS: usize = 30;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const FIRST_CONTACT_POLLS: usize = 120;
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A group setting's name and value.
 type Assignment = (String, String);
@@ -274,7 +277,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
     let (change, name, primary) = (options.change.begin(operator, nodes), options.name.as_str(), &options.primary);
     run_command(nodes, async {
         let group = GroupName::new(name).map_err(|_| refused(INVALID_GROUP_NAME))?;
-        let settings = Assignments::of(&options.set, &options.login)?;
+        let mut settings = Assignments::of(&options.set, &options.login)?;
         if let Some(known) = find(nodes, name).await? {
             if !has_member(nodes, (name, &known), primary).await? {
                 return Err(refused(format!("group {name} exists, and {primary} is not one of its instances")));
@@ -298,7 +301,7 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             print_warnings(nodes, &warnings);
             return Ok(EXIT_OK);
         }
-        refuse_loopback(nodes, name, primary).await?;
+        let admitted = admit(nodes, &group, primary, &mut settings).await?;
         if primary.ip().is_none() {
             enable_host_names(change).await?;
         }
@@ -311,10 +314,13 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
             true => None,
             false => first_contact(nodes, &group).await?,
         };
-        let warnings = match problem {
-            None => check_instances(change, options).await,
-            Some(_) => Vec::new(),
-        };
+        let mut warnings = admitted.about_group;
+        if change.is_dry_run() {
+            warnings.extend(admitted.about_instances);
+        } else if problem.is_none() {
+            // Now the probes also know which commands the instances deny.
+            warnings.extend(check_instances(change, options).await);
+        }
         let problem = problem.or_else(|| quorum_problem(quorum, voters));
         let timings = match change.is_dry_run() {
             true => None,
@@ -337,12 +343,8 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
 
 /// Returns the mistakes in the configuration of a group's instances. The group is added, so a check that fails is not the command's failure.
 async fn check_instances(change: Change<'_>, options: &AddOptions) -> Vec<String> {
-    if change.is_dry_run() {
-        change.nodes.print_error("A dry run does not contact the instances, so their configuration is not checked.");
-        return Vec::new();
-    }
     let mut request = vec!["CFG", "CHECK", &options.name];
-    if options.check_rewrite {
+    if options.check_rewrite && !change.is_dry_run() {
         request.push("REWRITE");
     }
     let why = match change.nodes.query_document(&request).await {
@@ -378,41 +380,47 @@ async fn busy_down_after_ms(nodes: &ClusterClient, name: &str) -> Option<Duratio
     Fields::parse(entry).ok()?.number("value").filter(|ms| *ms > 0)
 }
 
-/// Refuses a primary that each node would look for on its own host. The other nodes would vote it down, and replace it.
-async fn refuse_loopback(nodes: &ClusterClient, name: &str, primary: &HostPort) -> anyhow::Result<()> {
-    if !is_loopback_for_a_node(nodes, primary).await? {
-        return Ok(());
-    }
-    let info = query(nodes, &["INFO", "raft"]).await?;
-    if Info::parse(&info)?.get("raft_several_hosts") != Some("1") {
-        return Ok(());
-    }
-    Err(refused(format!(
-        "{primary} means a loopback address, but the nodes are on several hosts, and each would look for the primary on its own. Give an \
-         address that all nodes, replicas and clients reach: cfgserver group add {} HOST:{}",
-        shell::operand(name),
-        primary.port
-    )))
+/// The warnings about a group that the leader admits.
+struct Admitted {
+    about_group: Vec<String>,
+    about_instances: Vec<String>,
 }
 
-/// Debian resolves a host's own name to a loopback address, which matters if a node runs on this host too.
-async fn is_loopback_for_a_node(nodes: &ClusterClient, primary: &HostPort) -> anyhow::Result<bool> {
-    if let Some(ip) = primary.ip() {
-        return Ok(means_own_host(ip));
+/// Fails unless the leader admits the group. Beside Sentinels, adds mode `observe` to the settings.
+async fn admit(
+    nodes: &ClusterClient,
+    name: &GroupName,
+    primary: &HostPort,
+    given: &mut Assignments,
+) -> anyhow::Result<Admitted> {
+    let settings: Vec<Setting> =
+        given.0.iter().filter_map(|one| admission::setting(&one.0, &Assignments::values(one))).collect();
+    let mode = settings.iter().rev().find(|setting| settings::belongs_to_row(&MODE, setting)).cloned();
+    let primary: Endpoint = primary.to_string().parse().map_err(|_| refused(INVALID_HOST))?;
+    let Verdict { plan: verdict, unchecked } =
+        admission::ask(nodes, vec![Candidate { name: name.clone(), primary, settings }]).await?;
+    if let Some(refusal) = verdict.refused.first() {
+        return Err(refused(refusal.lines.join("; ")));
     }
-    if primary.is_loopback() {
-        return Ok(true);
-    }
-    if !resolve_host(&primary.host).await.first().is_some_and(IpAddr::is_loopback) {
-        return Ok(false);
-    }
-    for member in node::members(nodes).await? {
-        let found = resolve_host(&HostPort::parse_node(&member.address)?.host).await;
-        if found.into_iter().any(|ip| ip.is_loopback() || is_own(ip)) {
-            return Ok(true);
+    let mut about_group: Vec<String> = unchecked.into_iter().collect();
+    match (sentinel_conflict_warning(&verdict.sentinels), mode) {
+        (_, Some(Setting::Mode(GroupMode::Observe))) => {}
+        (Some(conflict), Some(Setting::Mode(GroupMode::Manage))) => {
+            return Err(refused(format!(
+                "{conflict} To only observe the group until then, leave out --set mode=manage"
+            )));
         }
+        (Some(_), _) => {
+            given.0.push((MODE.name.to_owned(), mode_name(GroupMode::Observe).to_owned()));
+            about_group.push(format!(
+                "{}, so the nodes only observe it. Stop every Sentinel, and then run: cfgserver group set {} mode=manage",
+                describe_sentinels(&verdict.sentinels),
+                shell::operand(name)
+            ));
+        }
+        (None, _) => about_group.extend(hidden_sentinels_warning(&verdict.unseen_sentinels)),
     }
-    Ok(false)
+    Ok(Admitted { about_group, about_instances: verdict.mind })
 }
 
 async fn voters(nodes: &ClusterClient) -> anyhow::Result<u32> {

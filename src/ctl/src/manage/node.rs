@@ -130,9 +130,9 @@ pub struct TransferOptions {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Member {
+pub(crate) struct Member {
     id: NodeId,
-    pub(super) address: String,
+    pub(crate) address: String,
     /// `leader`, `follower` or `learner`.
     pub(super) role: &'static str,
     down: bool,
@@ -150,7 +150,7 @@ impl Member {
     }
 }
 
-pub(super) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>> {
+pub(crate) async fn members(nodes: &ClusterClient) -> anyhow::Result<Vec<Member>> {
     let reply = query_member(nodes, &["CFG", "NODES"]).await?;
     let member = |entry| {
         let fields = Fields::parse(entry)?;

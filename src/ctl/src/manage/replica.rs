@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cfgserver_api::status::GroupStatus;
-use cfgserver_client::ask::{EXIT_OK, EXIT_PENDING};
+use cfgserver_client::ask::{CALL_TIMEOUT, EXIT_OK, EXIT_PENDING, NodeClient};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::operator::Operator;
 use cfgserver_io::clock::Clock;
@@ -12,6 +12,7 @@ use cfgserver_maintenance::planned_work::{
 };
 use cfgserver_model::text::shell;
 use cfgserver_model::{DurationMs, HostPort, PlannedWorkMode};
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::Args;
 use serde_json::json;
 
@@ -84,12 +85,31 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         words.extend(options.discard_data.then_some("DISCARD-DATA"));
         // A user who may not read the status can still add an instance.
         let status = nodes.query_document::<GroupStatus>(&["CFG", "STATUS", name]).await?;
+        if change.is_dry_run() {
+            check(nodes, &words).await?;
+        }
         change.send(&words).await?;
         if status.is_ok_and(|status| status.hides_users) {
             change.tell(&format!("Warning: {}", unread_users_warning(name)));
         }
         finish(change, &options.member, true).await
     })
+}
+
+/// Fails if the leader would refuse the request.
+async fn check(nodes: &ClusterClient, request: &[&str]) -> anyhow::Result<()> {
+    let words = [request, &["CHECK"]].concat();
+    let mut node = NodeClient::connect_any(nodes).await?;
+    let Err(why) = node.query_optional(&words, CALL_TIMEOUT).await? else {
+        return Ok(());
+    };
+    // An older node, or a user who may only read, cannot ask.
+    let kind = ErrorReplyKind::of(&why);
+    if kind.is_denial() || matches!(kind, ErrorReplyKind::UnknownSubcommand | ErrorReplyKind::Generic) {
+        nodes.print_error(&format!("Warning: the instance was not checked: {why}"));
+        return Ok(());
+    }
+    Err(refused(why))
 }
 
 pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {

@@ -1,5 +1,6 @@
 //! The file of a fleet: how it is read, and what a plan of it says.
 
+mod admission;
 mod cancelled;
 mod clients;
 mod files;

@@ -41,6 +41,10 @@ pub trait LeaderContext: Send + Sync {
     fn is_node_down(&self, _node: NodeId) -> bool {
         false
     }
+    /// Whether the nodes are on several hosts.
+    fn has_remote_peer(&self) -> bool {
+        false
+    }
     /// Returns the addresses of the nodes that are registered by host name. They are known while a host is drained.
     fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {
         BTreeMap::new()

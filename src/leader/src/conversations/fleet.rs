@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_maintenance::fleet::{
-    self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, SeedDiscovery,
+    self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, NewInstances, ObservedSentinels,
+    SeedDiscovery,
 };
 use cfgserver_maintenance::planned_work::JoiningInstances;
 use cfgserver_maintenance::rollout::ObservedSettings;
@@ -26,7 +27,8 @@ use super::visits::read_info;
 use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::rollout::{due_for_settings, read_settings, refresh_settings};
 use crate::conversations::{
-    LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, all, credentials, host_names, instance_changes, key_scan,
+    LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, admission, all, credentials, host_names, instance_changes,
+    key_scan,
 };
 
 /// Maximum age of cached instance settings in small fleets. The age allowed grows with the number
@@ -44,7 +46,7 @@ pub async fn apply_fleet(
     loop {
         let (term, state) = checked.next_check()?;
         let request = &host_names::locate_fleet(context, &state, request).await;
-        let replies = ask(context, term, &state, request).await;
+        let replies = ask(context, &state, request).await;
         let (mut plan, mut change) = make_plan(context, term, &state, request, &replies);
         let lacks_keeper = || fleet::lacks_keeper(&make_plan(context, term, &state, request, &replies).0);
         if fleet::lacks_keeper(&plan) && super::joined::wait_for_keepers(context, lacks_keeper).await {
@@ -81,6 +83,7 @@ pub async fn apply_fleet(
 struct PlanQueryResults {
     /// INFO of each instance of a new group, or the error.
     info: BTreeMap<Address, Result<InstanceInfo, QueryError>>,
+    admission: NewInstances,
     /// Replies of joining instances and their primaries.
     members: instance_changes::JoinQueryResults,
     /// Key samples of the groups that are to be split.
@@ -97,8 +100,15 @@ struct PlanQueryResults {
     joined: BTreeMap<Address, Result<JoinedInstance, String>>,
 }
 
-async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> PlanQueryResults {
-    let info = ask_new_instances(context, term, state, request).await;
+async fn ask(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> PlanQueryResults {
+    let new = fleet::groups_to_create(state, request);
+    let candidates: Vec<_> = new.iter().map(|(group, config)| (group.instances.as_slice(), config)).collect();
+    let (admission, mut sentinels) = admission::survey(context, state, &candidates).await;
+    let mut info = BTreeMap::new();
+    for (address, survey) in &admission.surveys {
+        info.insert(*address, survey.clone().map(|survey| InstanceInfo::clone(&survey.info)));
+    }
+    sentinels.extend(ask_for_sentinels(context, state, request).await);
     let mut of_new_groups = ask_for_access(context, state, request).await;
     ask_for_wanted_settings(context, state, request).await;
     let joining = fleet::instances_to_join(state, request);
@@ -111,7 +121,8 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
         info,
         members,
         samples: sample_keys(context, state, request).await,
-        sentinels: ask_for_sentinels(context, state, request).await,
+        admission,
+        sentinels,
         settings: settings_of_new_groups(context, state, request).await,
         seeds,
         joined: super::joined::ask_instances(context, state, request).await,
@@ -140,11 +151,13 @@ fn make_plan(
             true => context.redis_settings().last_values(address, context.now()).cloned(),
             false => context.redis_settings().get(address).cloned(),
         };
+        let has_no_sentinel = replies.sentinels.get(&group.primary) == Some(&ObservedSentinels::None);
+        let foreign = if has_no_sentinel { Vec::new() } else { sightings.foreign_sentinels(group.id, context.now()) };
         InstancePlanInfo {
             settings: replies.settings.get(&address).cloned().or_else(known),
             memory: memory.filter(|memory| memory.used > 0),
             info: sighting.raw_info,
-            foreign_sentinel: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
+            foreign_sentinel: foreign.first().copied(),
             needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
             config_denied: cfgserver_state::sentinel::config_denied(sightings, group),
             unsupervised: cfgserver_state::sentinel::unsupervised_instance(sightings, group),
@@ -155,6 +168,7 @@ fn make_plan(
     let keepers = Vec::from_iter(context.keepers().live_keepers(context.now()).map(|keeper| keeper.address));
     let around = FleetPlanInput {
         new_instances: &replies.info,
+        admission: &replies.admission,
         keys: &keys,
         joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
@@ -249,7 +263,7 @@ async fn settings_of_new_groups(
     let wanted = &fleet::settings_to_query(state, request);
     let new = match wanted.is_empty() {
         true => Vec::new(),
-        false => new_instances(state, request, |_| true),
+        false => new_instances(state, request),
     };
     let asked = new.into_iter().map(|login| async move {
         let address = login.address;
@@ -272,28 +286,8 @@ async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &Fl
     all(asked).await
 }
 
-/// Reads INFO from the instances of new groups.
-async fn ask_new_instances(
-    context: &dyn LeaderContext,
-    term: Term,
-    state: &State,
-    request: &FleetRequest,
-) -> BTreeMap<Address, Result<InstanceInfo, QueryError>> {
-    // Do not query members of other groups: the plan refuses them anyway.
-    let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
-    let asked = new_instances(state, request, is_free).into_iter().map(|login| async move {
-        let address = login.address;
-        let info = match context.links().open(login, term, QUERY_TIMEOUT).await {
-            Ok(connection) => Ok(connection.last_info().clone()),
-            Err(error) => Err(error.into()),
-        };
-        (address, info)
-    });
-    all(asked).await
-}
-
-/// Queries which Sentinels currently monitor the file's instances. Probe data can be up to a minute
-/// old, and new groups are not probed. Omits unreachable instances.
+/// Queries which Sentinels currently monitor the groups that may leave mode `observe`: they may have been stopped since the last probe.
+/// Omits unreachable instances.
 async fn ask_for_sentinels(
     context: &dyn LeaderContext,
     state: &State,
@@ -310,15 +304,9 @@ async fn ask_for_sentinels(
     found.into_iter().flatten().collect()
 }
 
-/// The instances of new groups that `is_asked` selects.
-fn new_instances(
-    state: &State,
-    request: &FleetRequest,
-    is_asked: impl Fn(Address) -> bool,
-) -> Vec<InstanceConnectInfo> {
+fn new_instances(state: &State, request: &FleetRequest) -> Vec<InstanceConnectInfo> {
     let groups = fleet::groups_to_create(state, request).into_iter();
-    let instances = groups.flat_map(|(group, config)| logins(&group.instances, &config));
-    instances.filter(|login| is_asked(login.address)).collect()
+    groups.flat_map(|(group, config)| logins(&group.instances, &config)).collect()
 }
 
 fn logins(instances: &[Address], config: &GroupConfig) -> Vec<InstanceConnectInfo> {

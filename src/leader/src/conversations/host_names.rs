@@ -115,6 +115,29 @@ pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, req
     request
 }
 
+/// Returns an admission request with its primaries resolved as `MONITOR` would. `resolve-hostnames` may still be off, because the
+/// command that asks turns it on.
+pub(super) async fn locate_candidates(context: &dyn LeaderContext, request: &FleetRequest) -> FleetRequest {
+    let mut request = request.clone();
+    let groups = request.fleet.groups.values_mut().filter(|wanted| !wanted.hosts.is_empty());
+    let located = groups.map(|wanted| async move {
+        let mut places = wanted.endpoints();
+        for Endpoint { address, host } in &mut places {
+            if let Some(host) = host
+                && address.is_unresolved()
+                && let Ok(ips) = resolve(context, host).await
+                && let Some(ip) = ips.first()
+            {
+                address.ip = ip.to_canonical();
+            }
+        }
+        wanted.set_endpoints(places);
+    });
+    let located: Vec<_> = located.collect();
+    let () = at_once(RESOLVED_AT_ONCE, located).await;
+    request
+}
+
 /// Handles `MONITOR` with a host name. Skips the lookup if the group already has an address for
 /// that name.
 pub async fn monitor(

@@ -11,9 +11,10 @@ use cfgserver_maintenance::planned_work::{
 };
 use cfgserver_model::replies::{QueryError, setting_value};
 use cfgserver_model::resp::request;
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, Endpoint, Group, GroupId, InstanceConnectInfo, RequestedBy};
 use cfgserver_protocol::{MembersRequest, MembershipAction, WriteError, WriteReply};
-use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
+use cfgserver_state::{Command, DesiredMembers, MembersChange, PlannedWorkChange, State};
 use tracing::info;
 
 use crate::conversations::access::{self, PermissionTrials};
@@ -31,29 +32,10 @@ pub(super) async fn change(
     let mut checked = CheckedChange::new(context, by, "the group");
     loop {
         let (_, state) = checked.next_check()?;
-        let group = state.group_named(request.group.as_str()).cloned();
-        let group = group.ok_or(WriteError::NoSuchGroup)?;
-        let request = &located(context, &state, &group, request).await?;
-        let (joining, leaving) = request.desired_changes(&state, &group);
-        let known = state.membership(group.id);
-        let is_new = |address: &&Address| {
-            let is_on_its_way = known.is_some_and(|known| known.joining.contains_key(*address));
-            !is_on_its_way || request.discard().contains(*address)
-        };
-        let new = joining.iter().filter(is_new);
-        let asked = ask(context, new.map(|address| (group.clone(), *address)).collect()).await;
-        let data = asked.data_of(context, &group);
-        let new = check_members(&state, &group, (&joining, &request.discard()), &leaving, &asked.newcomers, &data);
-        let mut new = new.map_err(|against| {
-            let lines: Vec<&str> = against.lines.iter().map(|line| line.trim()).collect();
-            let reasons = lines.join("; ").replace(":; ", ": ");
-            WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
-        })?;
-        let host = request.host.clone().filter(|_| request.wish != MembershipAction::Leave);
-        new.hosts.extend(host.map(|host| (request.address, host)));
+        let CheckedMembers { group, address, new } = check(context, &state, request).await?;
         let change = PlannedWorkChange::Members { group: group.id, change: MembersChange::Want(new) };
         if let Some(AppliedChange { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
-            let (group, address) = (&group.name, request.address);
+            let group = &group.name;
             let change = match request.wish {
                 MembershipAction::Join => "add",
                 MembershipAction::JoinAndDiscard => "add and discard its data",
@@ -63,6 +45,53 @@ pub(super) async fn change(
             return Ok(WriteReply::Outcome { outcome, revision });
         }
     }
+}
+
+/// Refuses what [`change`] would refuse, and changes nothing.
+pub(super) async fn dry_run(context: &dyn LeaderContext, request: &MembersRequest) -> Result<WriteReply, WriteError> {
+    context.term().ok_or(WriteError::NoLeader)?;
+    check(context, &context.state(), request).await?;
+    Ok(WriteReply::Accepted)
+}
+
+/// A membership request that has passed its checks.
+struct CheckedMembers {
+    group: Arc<Group>,
+    /// The address of the instance that the request names.
+    address: Address,
+    new: DesiredMembers,
+}
+
+async fn check(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &MembersRequest,
+) -> Result<CheckedMembers, WriteError> {
+    let group = state.group_named(request.group.as_str()).cloned();
+    let group = group.ok_or(WriteError::NoSuchGroup)?;
+    let request = &located(context, state, &group, request).await?;
+    let (joining, leaving) = request.desired_changes(state, &group);
+    let known = state.membership(group.id);
+    let is_new = |address: &&Address| {
+        let is_on_its_way = known.is_some_and(|known| known.joining.contains_key(*address));
+        !is_on_its_way || request.discard().contains(*address)
+    };
+    let new = joining.iter().filter(is_new);
+    let asked = ask(context, new.map(|address| (group.clone(), *address)).collect()).await;
+    let data = asked.data_of(context, &group);
+    let new = check_members(state, &group, (&joining, &request.discard()), &leaving, &asked.newcomers, &data);
+    let mut new = new.map_err(|against| {
+        let lines: Vec<&str> = against.lines.iter().map(|line| line.trim()).collect();
+        let mut reasons = lines.join("; ").replace(":; ", ": ");
+        if let Some(address) = against.with_keys.first() {
+            let name = shell::operand(&group.name);
+            reasons += &format!(". To delete its data: cfgserver replica add --discard-data {name} {address}");
+        }
+        WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
+    })?;
+    let host = request.host.clone().filter(|_| request.wish != MembershipAction::Leave);
+    new.hosts.extend(host.map(|host| (request.address, host)));
+    Ok(CheckedMembers { group, address: request.address, new })
 }
 
 /// Returns the request with its instance's host name resolved to an address.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::successors;
+use cfgserver_maintenance::fleet::NewInstances;
 use cfgserver_model::replies::OrderError;
 use cfgserver_model::resp::request;
 use cfgserver_model::{
@@ -56,6 +57,8 @@ pub async fn check_setup(
     for difference in successors::compare(&*context.state(), &group, &seen, &setups) {
         sentences.push(format!("{} {}", difference.successor, difference.text));
     }
+    let instances = NewInstances { has_remote_peer: context.has_remote_peer(), ..NewInstances::default() };
+    sentences.extend(instances.loopback_warnings(&group));
     sentences.extend(warnings_without_users(&group, usize::MAX, context.sightings()));
     if rewrites && !group.config.rewrites_config {
         sentences.push("CONFIG REWRITE was not tested, because the group has config-rewrite no".to_owned());

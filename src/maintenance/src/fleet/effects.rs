@@ -55,6 +55,7 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
     }
     warn(draft, &after);
     sentinels::warn(draft, &after);
+    draft.plan.mind.extend(draft.input.admission.warnings(&after, draft.change.groups.keys()));
     joining_instances::warn(draft, &after);
     splits::warn(draft, &after);
     regions::warn(draft, &after);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::replies::QueryError;
-use cfgserver_model::{Address, InstanceInfo, RedisCluster, Role, RunId};
+use cfgserver_model::{Address, InstanceInfo, Role, RunId};
 
 /// The primary and the instances of a new group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,6 @@ pub fn infer_topology(
     let mut known: Vec<(Address, &InstanceInfo)> = Vec::new();
     for address in instances {
         match seen.get(address) {
-            Some(Ok(info)) if info.cluster_enabled => faults.push(format!("{address} {}", RedisCluster::NO_GROUP)),
             Some(Ok(info)) if info.loading => faults.push(format!("{address} is still loading its data")),
             Some(Ok(info)) => match known.iter().find(|(_, other)| is_same_process(other, info)) {
                 Some((other, _)) => faults.push(format!("{address} is the same instance as {other}")),

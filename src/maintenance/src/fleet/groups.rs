@@ -95,13 +95,14 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
         let other = draft.state.group_at(*address).filter(|other| other.name != *name)?;
         Some(format!("{address} belongs to group {0}: write group = \"{0}\" instead of its instances", other.name))
     });
-    let taken: Vec<String> = taken.collect();
-    let queried = wanted.instances.iter().filter(|_| taken.is_empty());
+    let mut blockers: Vec<String> = taken.collect();
+    blockers.extend(draft.input.admission.refusals(wanted));
+    let queried = wanted.instances.iter().filter(|_| blockers.is_empty());
     let errors = Vec::from_iter(queried.filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()));
     let asks_for_password = errors.iter().any(|error| error.lacks_password);
     let has_timed_out = errors.iter().any(|error| error.kind == QueryErrorKind::TimedOut);
     let formed =
-        if taken.is_empty() { infer_topology(&wanted.instances, draft.input.new_instances) } else { Err(taken) };
+        if blockers.is_empty() { infer_topology(&wanted.instances, draft.input.new_instances) } else { Err(blockers) };
     let formed = formed.and_then(|formed| match strangers(draft, &formed) {
         faults if faults.is_empty() => Ok(formed),
         faults => Err(faults),

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::redis_clusters::{self, SeedDiscovery};
 use super::settings::{FileSettings, plan_pools};
 use super::{
-    DesiredSplit, GroupSample, InstancePlanInfo, JoinedInstance, ObservedSentinels, RefusalCode, cancelled,
-    desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
+    DesiredSplit, GroupSample, InstancePlanInfo, JoinedInstance, NewInstances, ObservedSentinels, RefusalCode,
+    cancelled, desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
 };
 use crate::planned_work::{JoinRequirements, JoiningInstances};
 
@@ -35,6 +35,8 @@ const AUTHORS_MAX: usize = 100;
 pub struct FleetPlanInput<'a> {
     /// INFO of each instance of a new group, or the error.
     pub new_instances: &'a BTreeMap<Address, Result<InstanceInfo, QueryError>>,
+    /// What decides whether new groups are admitted.
+    pub admission: &'a NewInstances,
     /// How many keys a group has, if this node knows.
     pub keys: &'a dyn Fn(&Group) -> Option<u64>,
     /// Query results for the instances that are to join groups, and for those of new groups.

@@ -13,8 +13,7 @@ use cfgserver_protocol::{BESIDE_SENTINELS, FleetRequest};
 use cfgserver_state::{AppliedGroup, State};
 
 use super::RefusalCode;
-use super::groups::groups_to_create;
-use super::plan::FleetPlanDraft;
+use super::plan::{FleetPlan, FleetPlanDraft};
 use super::settings::FileSettings;
 
 /// Idle time after which a Sentinel counts as gone. Sentinels send requests every second, but a
@@ -85,15 +84,12 @@ impl ObservedSentinels {
     }
 }
 
-/// Returns the instances to check for Sentinels, with each group's connection settings: those of
-/// new groups, and of groups that may leave mode `observe`.
+/// Returns the instances of the groups that may leave mode `observe`, with each group's connection settings. Those of new groups are
+/// checked for their admission.
 pub fn instances_to_check_for_sentinels(state: &State, request: &FleetRequest) -> Vec<(Vec<Address>, GroupConfig)> {
-    let new = groups_to_create(state, request).into_iter();
-    let mut instances: Vec<_> = new.map(|(group, config)| (group.instances.clone(), config)).collect();
     let file = FileSettings::new(state, request);
     let leaving = state.groups().filter(|group| may_leave(state, request, &file, group));
-    instances.extend(leaving.map(|group| (group.members.keys().copied().collect(), group.config.clone())));
-    instances
+    leaving.map(|group| (group.members.keys().copied().collect(), group.config.clone())).collect()
 }
 
 /// Whether a group may leave mode `observe`. Other groups are not queried, because a waiting
@@ -161,25 +157,29 @@ pub(super) fn note(draft: &mut FleetPlanDraft<'_>) {
     if seen.is_empty() {
         return;
     }
-    let wanted = draft.request.fleet.groups.iter();
-    let new = wanted.filter(|(name, _)| state.group_named(name.as_str()).is_none());
-    let new = new.map(|(name, group)| (name, of(seen, &group.instances)));
-    let present = state.groups().map(|group| (&group.name, of(seen, group.members.keys())));
-    for (name, found) in new.chain(present) {
-        match found {
-            ObservedSentinels::None => {}
-            ObservedSentinels::From(hosts) => _ = draft.plan.sentinels.insert(name.clone(), hosts),
-            ObservedSentinels::Hidden => draft.plan.unseen_sentinels.push(name.clone()),
+    for (name, wanted) in &draft.request.fleet.groups {
+        if state.group_named(name.as_str()).is_none() {
+            note_group(&mut draft.plan, name, seen, &draft.input.admission.with_replicas(&wanted.instances));
         }
+    }
+    for group in state.groups() {
+        note_group(&mut draft.plan, &group.name, seen, group.members.keys());
     }
 }
 
-fn of<'a>(
+/// Records the Sentinels that were detected on any of a group's instances.
+pub(super) fn note_group<'a>(
+    plan: &mut FleetPlan,
+    name: &GroupName,
     seen: &BTreeMap<Address, ObservedSentinels>,
     instances: impl IntoIterator<Item = &'a Address>,
-) -> ObservedSentinels {
+) {
     let found = instances.into_iter().filter_map(|address| seen.get(address));
-    found.fold(ObservedSentinels::None, ObservedSentinels::merge)
+    match found.fold(ObservedSentinels::None, ObservedSentinels::merge) {
+        ObservedSentinels::None => {}
+        ObservedSentinels::From(hosts) => _ = plan.sentinels.insert(name.clone(), hosts),
+        ObservedSentinels::Hidden => plan.unseen_sentinels.push(name.clone()),
+    }
 }
 
 /// Refuses to manage groups that Sentinels monitor, unless `--beside-sentinels` is given.

@@ -42,6 +42,10 @@ impl LeaderContext for LeaderState {
         self.board.status().peers.iter().any(|peer| peer.id == node && peer.down)
     }
 
+    fn has_remote_peer(&self) -> bool {
+        self.board.status().has_remote_peer()
+    }
+
     fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {
         lock(&self.named_nodes).clone()
     }

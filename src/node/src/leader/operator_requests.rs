@@ -145,6 +145,11 @@ impl LeaderApi for LeaderRequestHandler {
     }
 
     fn fleet(&self, request: FleetRequest, by: RequestedBy) -> WriteFuture {
+        if request.admission {
+            // Many `group add` at once would overflow the queue of fleet files.
+            let shared = self.shared.clone();
+            return Box::pin(async move { conversations::admit_groups(shared.as_ref(), &request).await });
+        }
         self.fleets.submit(request, by)
     }
 

@@ -142,7 +142,7 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::Members(_) => true,
                     PlannedRequest::RedisCluster(request) => !request.check,
                     PlannedRequest::Joined(request) => request.action != JoinedAction::Show,
-                    PlannedRequest::Missing(_) | PlannedRequest::Status => false,
+                    PlannedRequest::CheckMembers(_) | PlannedRequest::Missing(_) | PlannedRequest::Status => false,
                 };
                 let handler = service(|leader, by| leader.planned(request.as_ref().clone(), by));
                 row(Long, Admin, LowDiskPolicy::refused_if(changes), handler)
@@ -162,6 +162,9 @@ impl<'a> RequestRow<'a> {
     }
 }
 
+/// The feature level from which a leader checks groups and replicas without adding them.
+const ADMISSION_LEVEL: u32 = 12;
+
 /// Returns the feature level that the leader must support. An older one cannot decode the request, and the client would get
 /// "outcome unknown".
 pub(super) fn leader_level(write: &Write) -> u32 {
@@ -169,6 +172,8 @@ pub(super) fn leader_level(write: &Write) -> u32 {
         Write::Command(command) => command.level(),
         Write::Monitor(wanted) => wanted.settings.iter().map(settings::level).fold(BASE_LEVEL, u32::max),
         Write::Password(_) | Write::RunReport { .. } => CREDENTIALS_LEVEL,
+        Write::Fleet(request) if request.admission => ADMISSION_LEVEL,
+        Write::Planned(request) if matches!(**request, PlannedRequest::CheckMembers(_)) => ADMISSION_LEVEL,
         Write::Fleet(request) if !request.fleet.users.is_empty() => CREDENTIALS_LEVEL,
         Write::Fleet(request) => request.fleet.settings().map(settings::level).fold(BASE_LEVEL, u32::max),
         Write::Planned(request) => match request.as_ref() {

@@ -575,6 +575,7 @@ impl TranscriptNode {
             keepers: &[],
             wall: self.wall,
             new_instances: &BTreeMap::new(),
+            admission: &Default::default(),
             keys: &|_| None,
             joining_instances: &BTreeMap::new(),
             data: &|_| JoinRequirements::default(),

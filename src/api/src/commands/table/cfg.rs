@@ -328,7 +328,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|replica",
         arity: -4,
-        usage: "(ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>)",
+        usage: "(ADD <group> <host:port> [DISCARD-DATA] [CHECK]|REMOVE <group> <host:port>|FORGET <host:port>)",
         summary: "Adds an instance to a group or removes one, without data loss. FORGET releases the address of a removed instance.",
         since: "0.2.0",
         changes: cluster,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_ctl::fleet_file::{PlanDetail, show_plan, show_refusal};
 use cfgserver_maintenance::fleet::{
-    FleetPlan, FleetPlanInput, FleetPlanLine, GroupSample, InstancePlanInfo, ObservedSentinels, plan,
+    FleetPlan, FleetPlanInput, FleetPlanLine, GroupSample, InstancePlanInfo, NewInstances, ObservedSentinels, plan,
 };
 use cfgserver_maintenance::planned_work::{JoinRequirements, JoiningInstanceInfo};
 use cfgserver_model::pools::PoolName;
@@ -38,6 +38,7 @@ pub(super) struct Cluster {
     pub(super) filled: BTreeSet<Address>,
     /// Sentinels among the clients of instances.
     pub(super) sentinels: BTreeMap<Address, ObservedSentinels>,
+    pub(super) admission: NewInstances,
     /// What groups that are to be split show.
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     pub(super) old_proxies: BTreeMap<String, cfgserver_state::proxies::Fork>,
@@ -70,6 +71,7 @@ impl Cluster {
             instances: BTreeMap::new(),
             filled: BTreeSet::new(),
             sentinels: BTreeMap::new(),
+            admission: NewInstances::default(),
             samples: BTreeMap::new(),
             old_proxies: BTreeMap::new(),
             ejecting_proxies: Vec::new(),
@@ -123,6 +125,7 @@ impl Cluster {
                 keepers: &[],
                 wall: Timestamp(1),
                 new_instances: &seen,
+                admission: &self.admission,
                 keys: &keys,
                 joining_instances: &newcomers,
                 data: &|_| JoinRequirements { release: self.release.clone(), ..JoinRequirements::default() },
@@ -167,7 +170,7 @@ impl Cluster {
 
 fn empty(address: Address) -> InstanceInfo {
     // Forty hex digits, as every run id has.
-    let run_id = address.to_string().replace(['.', ':'], "a");
+    let run_id = address.to_string().replace(['.', ':', '[', ']'], "a");
     let info = format!("run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\nrole:master\r\nmaster_repl_offset:0\r\n");
     cfgserver_model::replies::parse_info(info.as_bytes()).unwrap()
 }

@@ -186,6 +186,7 @@ pub(super) fn request() -> FleetRequest {
         keep_foreign_keys: false,
         ignore_proxy: Vec::new(),
         beside_sentinels: false,
+        admission: false,
     }
 }
 

@@ -1,0 +1,92 @@
+//! `group add`, `import`, `apply` and their dry runs judge a new group alike.
+
+use std::fs;
+
+use cfgserver_test_support::{Group, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
+
+use super::sentinel::Sentinel;
+
+fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
+    shown(&cfgserver().args(arguments).args(["--node", &node.address().to_string()]).output().unwrap())
+}
+
+#[track_caller]
+fn expect(node: &Node, arguments: &[&str], code: i32, words: &str) {
+    let (found, text) = run(node, arguments);
+    assert!(found == code && text.contains(words), "{arguments:?}: {found}: {text}");
+}
+
+fn write(lab: &Lab, name: &str, text: &str) -> String {
+    let file = lab.folder().join(name);
+    fs::write(&file, text).unwrap();
+    file.display().to_string()
+}
+
+#[test]
+fn group_add_only_observes_beside_a_sentinel_and_its_note_ends_with_the_sentinel() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start(&lab, "orders", 1);
+    let primary = &group.members[0];
+    let sentinel = Sentinel::start(&lab, &format!("sentinel monitor orders 127.0.0.1 {} 1", primary.port));
+    wait_until("the Sentinel watches the primary", SOON, || {
+        primary.call(&["CLIENT", "LIST"]).text().contains("-pubsub")
+    });
+    let add = ["group", "add", "orders", &primary.address().to_string()];
+    for more in [&["--dry-run"][..], &[]] {
+        expect(&node, &[&add[..], more, &["--set", "mode=manage"]].concat(), 1, "stop every Sentinel");
+        expect(&node, &[&add[..], more].concat(), 0, "so the nodes only observe it");
+    }
+    expect(&node, &["group", "show", "orders"], 0, "mode=observe");
+
+    let is_noted = || run(&node, &["status", "--full"]).1.contains("also monitored by");
+    wait_until("status names the Sentinel", SOON, is_noted);
+    drop(sentinel);
+    wait_until("the mode can be changed", SOON, || run(&node, &["group", "set", "orders", "mode=manage"]).0 == 0);
+    wait_until("the note has ended", SOON, || !is_noted());
+}
+
+#[test]
+fn every_dry_run_names_a_mistake_in_redis_conf_and_adds_nothing() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start_with(&lab, "orders", 1, &["appendonly no", "repl-diskless-sync no"]);
+    let port = group.members[0].port;
+    let conf = write(&lab, "sentinel.conf", &format!("sentinel monitor orders 127.0.0.1 {port} 1\n"));
+    let fleet = write(&lab, "fleet.toml", &format!("[groups.orders]\ninstances = [\"127.0.0.1:{port}\"]\n"));
+    expect(&node, &["group", "add", "orders", &format!("127.0.0.1:{port}"), "--dry-run"], 0, "repl-diskless-sync");
+    expect(&node, &["import", &conf], 0, "repl-diskless-sync");
+    expect(&node, &["plan", &fleet], 2, "repl-diskless-sync");
+    assert_eq!(run(&node, &["group", "list", "--names"]), (0, String::new()));
+}
+
+#[test]
+fn an_instance_that_is_down_or_rejects_the_login_blocks_no_import() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let locked = Redis::start(&lab, &[]);
+    locked.set_password("secret");
+    let lines =
+        format!("sentinel monitor a 127.0.0.1 {} 1\nsentinel monitor b 127.0.0.1 {} 1\n", lab.port(), locked.port);
+    let conf = write(&lab, "sentinel.conf", &lines);
+    expect(&node, &["import", &conf], 0, "of a was not checked");
+    expect(&node, &["import", &conf, "--apply"], 0, "of b rejects the nodes' password");
+    assert_eq!(run(&node, &["group", "list", "--names"]), (0, "a\nb\n".to_owned()));
+}
+
+#[test]
+fn a_dry_run_of_replica_add_refuses_what_replica_add_refuses() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let primary = Redis::start(&lab, &[]);
+    let filled = Redis::start(&lab, &[]);
+    filled.call(&["SET", "key", "value"]);
+    expect(&node, &["group", "add", "orders", &primary.address().to_string()], 0, "Added");
+    let add = ["replica", "add", "orders", &filled.address().to_string()];
+    for more in [&["--dry-run"][..], &[]] {
+        expect(&node, &[&add[..], more].concat(), 1, "--discard-data orders");
+    }
+    expect(&node, &[&add[..], &["--discard-data", "--dry-run"]].concat(), 0, "Would add");
+    assert!(!run(&node, &["maintenance"]).1.contains("orders"));
+    assert_eq!(filled.call(&["GET", "key"]).text(), "value");
+}
