@@ -25,6 +25,8 @@ pub struct ClusterState {
     pub groups: BTreeMap<GroupName, ExistingGroup>,
 }
 
+pub(super) type GroupsByPlace<'a> = BTreeMap<SentinelEndpoint, &'a GroupName>;
+
 /// A group that already exists in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExistingGroup {
@@ -59,13 +61,16 @@ impl ClusterState {
         Ok(present)
     }
 
-    /// Returns the group whose primary or replica is at `place`.
-    pub(super) fn group_at(&self, place: &SentinelEndpoint) -> Option<&GroupName> {
-        let replica =
-            |group: &ExistingGroup| matches!(place, SentinelEndpoint::Ip(address) if group.replicas.contains(address));
-        let has = |group: &ExistingGroup| group.has_primary_at(place) || replica(group);
-        let found = self.groups.iter().find(|(_, group)| has(group));
-        found.map(|(name, _)| name)
+    /// Returns the group of each primary and replica. A primary with a host name is listed by its name too.
+    pub(super) fn groups_by_place(&self) -> GroupsByPlace<'_> {
+        let mut places = BTreeMap::new();
+        for (name, group) in &self.groups {
+            let members = group.replicas.iter().copied().chain([group.primary]).map(SentinelEndpoint::Ip);
+            for place in members.chain([group.primary_endpoint()]) {
+                places.entry(place).or_insert(name);
+            }
+        }
+        places
     }
 }
 

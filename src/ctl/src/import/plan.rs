@@ -1,12 +1,12 @@
 //! Plans an import: the changes that make the cluster match the Sentinel's configuration.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cfgserver_client::replies::printable;
 use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, REFUSED_AFTER, SettingValueKind, TLS, mode_name};
 use cfgserver_model::{GroupMode, GroupName};
 
-use super::cluster_state::{ClusterState, ExistingGroup};
+use super::cluster_state::{ClusterState, ExistingGroup, GroupsByPlace};
 use super::options::{ImportOptions, SecretPolicy};
 use super::source::{ImportNote, ImportSource, ImportValue, RefusedGroup, SentinelEndpoint, SentinelGroup};
 use super::users::{UserChange, UserPlan};
@@ -87,14 +87,15 @@ impl ImportPlan {
     pub fn new(source: &ImportSource, present: &ClusterState, options: &ImportOptions) -> Self {
         let asked_for = |group: &&SentinelGroup| options.selects(group.name.as_str());
         let wanted: Vec<&SentinelGroup> = source.groups.iter().filter(asked_for).collect();
-        let owners = owners(&wanted, present);
+        let places = present.groups_by_place();
+        let owners = owners(&wanted, &places);
         let planned = wanted.iter().map(|wanted| {
             let mut notes = wanted.notes.clone();
             let change = match owners.get(&wanted.primary).filter(|owner| **owner != &wanted.name) {
                 Some(owner) => ImportChange::Refused(format!(
                     "group {owner} has the same address, and an instance can belong to only one group"
                 )),
-                None => decide(wanted, present, options, &mut notes),
+                None => decide(wanted, present, &places, options, &mut notes),
             };
             GroupPlan {
                 name: wanted.name.to_string(),
@@ -148,16 +149,6 @@ impl ImportPlan {
             is_plain.then(|| new.primary.clone())
         };
         self.groups.iter().filter_map(new).collect()
-    }
-
-    /// Marks the new groups with one of these primaries as refused.
-    pub fn refuse(&mut self, primaries: &BTreeSet<SentinelEndpoint>, why: &str) {
-        for group in &mut self.groups {
-            let new = group.change.new_group();
-            if new.is_some_and(|new| primaries.contains(&new.primary)) {
-                group.change = ImportChange::Refused(why.to_owned());
-            }
-        }
     }
 
     /// The refused groups and users, each with its reason.
@@ -263,11 +254,14 @@ impl GroupPlan {
 
 /// Maps each primary address to its group. If several groups share an address, the one that the
 /// cluster has there wins, otherwise the first.
-fn owners<'a>(wanted: &[&'a SentinelGroup], present: &ClusterState) -> BTreeMap<&'a SentinelEndpoint, &'a GroupName> {
+fn owners<'a>(
+    wanted: &[&'a SentinelGroup],
+    places: &GroupsByPlace<'_>,
+) -> BTreeMap<&'a SentinelEndpoint, &'a GroupName> {
     let mut owners = BTreeMap::new();
     for group in wanted {
         let owner = owners.entry(&group.primary).or_insert(&group.name);
-        if present.group_at(&group.primary) == Some(&group.name) {
+        if places.get(&group.primary).copied() == Some(&group.name) {
             *owner = &group.name;
         }
     }
@@ -277,6 +271,7 @@ fn owners<'a>(wanted: &[&'a SentinelGroup], present: &ClusterState) -> BTreeMap<
 fn decide(
     wanted: &SentinelGroup,
     present: &ClusterState,
+    places: &GroupsByPlace<'_>,
     options: &ImportOptions,
     notes: &mut Vec<String>,
 ) -> ImportChange {
@@ -288,7 +283,7 @@ fn decide(
     let quorum = reachable_quorum(wanted.quorum, present.electorate, notes);
     let mut settings = settings(wanted, options, standing);
     leave_out_scripts(&mut settings, present, options, notes);
-    if let Some(other) = present.group_at(&primary).filter(|other| **other != wanted.name) {
+    if let Some(other) = places.get(&primary).copied().filter(|other| **other != wanted.name) {
         return ImportChange::Refused(format!("{primary} belongs to group {other} in the cluster"));
     }
     let Some(standing) = standing.filter(|standing| standing.has_primary_at(&primary)) else {
