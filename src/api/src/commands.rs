@@ -39,6 +39,7 @@ mod local;
 mod lost;
 mod maintenance;
 mod metrics;
+mod migration;
 mod near_replicas;
 mod node;
 mod password;

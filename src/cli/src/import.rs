@@ -38,6 +38,9 @@ group, or skip it with --skip-refused or --without.
 In observe mode, the nodes do not reconfigure instances, and adopt Sentinel's failovers. Without --mode, new groups start in observe mode
 and existing groups keep their mode.
 
+The plan also lists the lines that clients or operators depend on, such as scripts and TLS, with the node options that they need. The
+cluster remembers these lines, and refuses mode manage until each is settled, or waived with --waive.
+
 Includes are handled as in Redis: paths may be glob patterns, and are relative to the current directory, or to dir if FILE sets it before
 the include. A running Sentinel does not report auth-user, auth-pass, rename-command or master-reboot-down-after-period.
 
@@ -130,6 +133,9 @@ pub(super) struct ImportArgs {
     /// Skip notification-script and client-reconfig-script
     #[arg(long)]
     without_scripts: bool,
+    /// Let the groups be managed although this line of Sentinel's configuration is not settled; may be repeated
+    #[arg(long, value_name = "DIRECTIVE", value_parser = PossibleValuesParser::new(import::waivable_lines()))]
+    waive: Vec<String>,
     /// Import requirepass, user and aclfile even if the cluster already has groups and serves unauthenticated clients
     #[arg(long, conflicts_with = "without_users")]
     users: bool,
@@ -278,6 +284,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
             (_, true) => UserImportPolicy::Skip,
             _ => UserImportPolicy::ImportUnlessOpen,
         },
+        waived: line.waive,
         replace: line.replace,
         secrets: if line.secrets { SecretPolicy::Overwrite } else { SecretPolicy::Keep },
         auth,
@@ -298,7 +305,7 @@ pub(super) fn read_import(line: ImportArgs, variables: EnvVars) -> Result<Invoca
 /// cluster for its groups.
 fn read_proxy_files(line: ImportArgs, variables: EnvVars) -> Result<Invocation, UsageError> {
     if line.files.is_empty() {
-        let fault = "import --format toml needs proxy configuration files, such as nutcracker.yml";
+        let fault = "import --format toml needs proxy configuration files, such as nutcracker.yml, or a sentinel.conf";
         return Err(UsageError::misused(fault));
     }
     let server_login = server_login(&line, &variables)?;

@@ -10,6 +10,7 @@ pub(crate) mod initial_defaults;
 pub(crate) mod instance_notes;
 pub(crate) mod members;
 pub(crate) mod membership;
+pub(crate) mod noticed_line;
 pub(crate) mod quarantine;
 pub(crate) mod reads;
 pub(crate) mod region;
@@ -24,8 +25,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Address, AnnounceMode, Cutoff, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch,
     GroupConfig, GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo,
-    InstanceNotes, InstanceSetups, Lineage, LostWrites, NamedReplica, Quarantine, QuarantineKind, ReadOverride,
-    ReplicaLine, ReplicationPosition, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey, is_default,
+    InstanceNotes, InstanceSetups, Lineage, LostWrites, NamedReplica, NoticedLines, Quarantine, QuarantineKind,
+    ReadOverride, ReplicaLine, ReplicationPosition, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
+    is_default,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -102,6 +104,9 @@ pub struct Group {
     pub is_supervised: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub notes: Arc<InstanceNotes>,
+    /// The lines of its Sentinels' configuration that must be settled before mode `manage`, which clears them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub noticed_lines: NoticedLines,
     /// The revision of the group's last change.
     pub version: Revision,
     /// The revision at which the group was created.

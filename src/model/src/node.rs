@@ -1,6 +1,7 @@
 //! A node of the cluster, as in the replicated state and the Raft membership.
 
 pub(crate) mod isolation;
+pub(crate) mod options;
 pub(crate) mod order_authority;
 pub(crate) mod protection;
 pub(crate) mod warnings;

@@ -21,20 +21,12 @@ use std::sync::Arc;
 use cfgserver_io::clock::Clock;
 use cfgserver_io::tasks::Tasks;
 use cfgserver_io::watch;
+use cfgserver_model::ScriptPolicy;
 use cfgserver_raft::consensus::Leadership;
 use run_loop::RunLoop;
 
 use crate::board::Board;
 use crate::events::EventHub;
-
-/// When this node runs scripts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScriptPolicy {
-    /// Scripts are disabled, because the operator does not allow clients to configure them.
-    Never,
-    WhenLeading,
-    Always,
-}
 
 /// Dependencies of the script runner.
 pub struct ScriptRunnerParts {

@@ -12,8 +12,9 @@ use cfgserver_io::clock::Clock;
 use cfgserver_io::net::TlsPolicy;
 use cfgserver_io::random;
 use cfgserver_io::tasks::Tasks;
-use cfgserver_io::tls::{Tls, TlsClient};
+use cfgserver_io::tls::{AuthClients, Tls, TlsClient};
 use cfgserver_model::runtime_settings::{DebugPeriod, RuntimeSetting, RuntimeSettings};
+use cfgserver_model::{NodeOptions, ScriptPolicy};
 use cfgserver_protocol::NodeStatus;
 use cfgserver_raft::consensus::{
     self, ApplySink, NodeFailure, RaftBootstrap, RaftHandle, StartOptions, StoredNode, Tuning,
@@ -36,7 +37,7 @@ use crate::events::EventHub;
 use crate::leader::{LeaderParts, LeaderService, RedisLinks, SystemResolver};
 use crate::links::ConnectionLender;
 use crate::probe::{Probe, ProbeParts, ProbeSettings};
-use crate::script_runner::{ScriptPolicy, ScriptRunner, ScriptRunnerParts};
+use crate::script_runner::{ScriptRunner, ScriptRunnerParts};
 use crate::server::{ConnectionLimit, HttpPort, SentinelPort, Server, ServerOptions, ServerParts};
 
 /// Timeout for the leadership transfer when the leader stops. It takes four round trips between
@@ -134,6 +135,7 @@ impl Node {
             initial_defaults: config.initial_defaults.clone(),
         };
         let (handle, acceptor) = consensus::start(options).await?;
+        handle.set_options(reported_options(config));
         let my_id = handle.identity().await.my_id;
 
         let base = NodeStatus {
@@ -401,6 +403,16 @@ fn runs(config: &ServeConfig) -> ScriptPolicy {
         _ if config.deny_scripts_reconfig => ScriptPolicy::Never,
         RunScripts::Leader => ScriptPolicy::WhenLeading,
         RunScripts::Always => ScriptPolicy::Always,
+    }
+}
+
+fn reported_options(config: &ServeConfig) -> NodeOptions {
+    let files = &config.tls.files;
+    NodeOptions {
+        scripts: runs(config),
+        accepts_tls: files.server.is_some(),
+        has_ca: files.ca.is_some(),
+        requires_client_certificates: files.auth_clients == AuthClients::Yes,
     }
 }
 

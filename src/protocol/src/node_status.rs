@@ -7,7 +7,8 @@ use std::sync::Arc;
 use cfgserver_model::access::Users;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    Address, CertificateExpiry, DurationMs, Group, GroupId, Histogram, Instant, MyId, NodeId, NodeWarnings, Term,
+    Address, CertificateExpiry, DurationMs, Group, GroupId, Histogram, Instant, MyId, NodeId, NodeOptions,
+    NodeWarnings, Term,
 };
 use cfgserver_state::StateHeader;
 use cfgserver_state::logins::Client;
@@ -97,6 +98,8 @@ pub struct NodeStatus {
     /// Whether disk space is too low, so that the node refuses client writes, or even log entries.
     pub lacks_room: bool,
     pub complaints: NodeWarnings,
+    /// The options of this node, and those that its peers have last reported.
+    pub node_options: BTreeMap<NodeId, NodeOptions>,
 }
 
 /// A switch that a node without a leader has inferred from the instances.

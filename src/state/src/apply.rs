@@ -7,8 +7,8 @@ use cfgserver_model::access::{User, UserName};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::{Pool, PoolName};
 use cfgserver_model::{
-    Address, Drain, DurabilityCheck, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName,
-    InstanceRef, Membership, OriginalMonitorArgs, RedisClusterName, RequestedBy, Revision, Timestamp,
+    Address, Drain, DurabilityCheck, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, GroupMode,
+    HostName, InstanceRef, Membership, OriginalMonitorArgs, RedisClusterName, RequestedBy, Revision, Timestamp,
 };
 
 use super::{joined, redis_clusters};
@@ -19,7 +19,7 @@ use crate::inherit::{self, AffectedGroups};
 use crate::{
     AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
     Rollout, State, bridges, credentials, durability, failover, fleet, groups, history, hosts, invariants, lost_writes,
-    nodes, order_authority, other_addresses, outside, planned, reads, relocate, restored, rollout, users,
+    migration, nodes, order_authority, other_addresses, outside, planned, reads, relocate, restored, rollout, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
@@ -179,6 +179,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::Supervised { group } => config_files::record_supervised(change, *group)?,
         Command::SetCredentials { updates } => credentials::apply(change, updates)?,
         Command::NoteInstances { groups } => config_files::record_notes(change, groups),
+        Command::NoticeLines { name, lines } => migration::record(change, name, lines)?,
     }
     Ok(CommandOutcome::Done { revision: change.revision })
 }
@@ -260,6 +261,9 @@ impl<'a> ApplyContext<'a> {
     /// version too; doing that here means that no command can forget it.
     pub(super) fn put(&mut self, mut group: Group) {
         group.version = self.revision;
+        if group.config.mode == GroupMode::Manage {
+            group.noticed_lines.clear();
+        }
         let members = &group.members;
         let is_other = |other: &Address, its: &Address| members.contains_key(its) && !members.contains_key(other);
         group.other_addresses.retain(|other, its| is_other(other, its));

@@ -9,12 +9,13 @@ use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
     Address, ClockReading, ClusterId, Cutoff, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
     FailoverKind, Fork, GroupId, GroupName, HostName, InitialDefaults, InstanceInfo, InstanceNotes, Lineage,
-    LostWrites, Member, Node, NodeId, OrderAuthority, ReadOverride, ReconfStep, RedisClusterName, RequestedBy,
-    Revision, RunId, Setting, SplitCandidate, Timestamp, is_default, settings,
+    LostWrites, Member, Node, NodeId, NoticedLines, OrderAuthority, ReadOverride, ReconfStep, RedisClusterName,
+    RequestedBy, Revision, RunId, Setting, SplitCandidate, Timestamp, is_default, settings,
 };
 use serde::{Deserialize, Serialize};
 
 use super::redis_clusters::RedisClusterChange;
+use crate::migration::NOTICED_LINES_LEVEL;
 use crate::relocate::Relocation;
 use crate::{
     CREDENTIALS_LEVEL, CredentialsUpdates, FleetChange, JoinedChange, PlannedWorkChange, RolloutUpdate, SharedSetting,
@@ -90,7 +91,7 @@ impl Entry {
 /// | 10 | [`StateHeader::initial_defaults`](crate::StateHeader::initial_defaults), [`SharedSetting::ProtectLocal`], [`Switch::to_replid`](cfgserver_model::Switch::to_replid) |
 /// | 11 | `busy-down-after-milliseconds`, `config-rewrite`, [`Command::Rewritten`], [`Command::Supervised`] |
 /// | 12 | [`Member::missed`], [`Member::cutoff`], `partition-pause`, [`SharedSetting::Close`], [`SharedSetting::TrustLocal`], `migrate-atomically`, losses of slots |
-/// | 12 | [`Command::SetCredentials`], [`Command::NoteInstances`] |
+/// | 12 | [`Command::SetCredentials`], [`Command::NoteInstances`], [`Command::NoticeLines`] |
 /// | 12 | [`Drain::until_undrain`](cfgserver_model::Drain::until_undrain) |
 pub const LEVEL: u32 = 12;
 /// Feature level of the oldest release that may share a cluster with this one. The leader raises a lower level to this one
@@ -440,6 +441,8 @@ pub enum Command {
     SetCredentials { updates: CredentialsUpdates },
     /// Replaces the notes on the instances of some groups.
     NoteInstances { groups: BTreeMap<GroupId, InstanceNotes> },
+    /// `CFG MIGRATION`: replaces the lines that must be settled before a group is managed.
+    NoticeLines { name: GroupName, lines: NoticedLines },
 }
 
 impl Command {
@@ -456,6 +459,7 @@ impl Command {
             }
             Self::Share { settings } => settings.iter().map(SharedSetting::level).max(),
             Self::SetCredentials { .. } | Self::NoteInstances { .. } => Some(CREDENTIALS_LEVEL),
+            Self::NoticeLines { .. } => Some(NOTICED_LINES_LEVEL),
             _ => None,
         };
         newest.unwrap_or_default().max(BASE_LEVEL)

@@ -186,6 +186,7 @@ pub(super) fn create(
         durability: None,
         failed_rewrites: BTreeMap::new(),
         is_supervised: false,
+        noticed_lines: BTreeSet::new(),
         notes: Arc::default(),
         version: change.revision,
         created: change.revision,

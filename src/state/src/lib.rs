@@ -18,6 +18,7 @@ pub mod backup;
 pub mod foreign_sentinels;
 pub mod keepers;
 pub mod logins;
+pub mod migration;
 pub mod proxies;
 pub mod scripts;
 pub mod sentinel;

@@ -3,6 +3,8 @@
 mod admission;
 mod command_line;
 mod files;
+mod fleet_files;
+mod noticed_lines;
 mod replayed;
 mod sentinel;
 mod takeover;

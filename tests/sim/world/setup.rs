@@ -123,6 +123,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         cluster_nodes: &BTreeMap::new(),
         joined: &BTreeMap::new(),
         keepers: &[],
+        node_options: &BTreeMap::new(),
         wall: state.header().now,
         new_instances: &BTreeMap::new(),
         admission: &Default::default(),

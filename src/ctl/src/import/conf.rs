@@ -16,10 +16,9 @@ use cfgserver_model::GroupName;
 use cfgserver_model::resp::split_line;
 use cfgserver_model::text::{NOT_UTF8, decode, is_garbled};
 
-use super::directive::{
-    GroupDirective, SentinelDirective, accepts_arg_count, directive, group_name, number, redis_directive_note,
-};
+use super::directive::{GroupDirective, SentinelDirective, accepts_arg_count, directive, group_name, number, text_arg};
 use super::group::SentinelGroupBuilder;
+use super::lines::{self, LineKind, LineValues};
 use super::source::{ConfError, ConfLocation, ImportNote, ImportSource, RefusedGroup};
 use super::users::UserLines;
 
@@ -62,10 +61,11 @@ impl SentinelConf {
         self.source
     }
 
-    fn all_faults(self) -> Vec<ConfError> {
-        let of_groups = self.source.refused.into_iter().flat_map(|group| group.errors);
-        let all: BTreeSet<ConfError> = self.errors.into_iter().chain(of_groups).collect();
-        all.into_iter().collect()
+    /// Returns the errors of all rejected lines, including those of groups, in the order of the files.
+    pub(crate) fn all_faults(&self) -> Vec<ConfError> {
+        let of_groups = self.source.refused.iter().flat_map(|group| &group.errors);
+        let all: BTreeSet<&ConfError> = self.errors.iter().chain(of_groups).collect();
+        all.into_iter().cloned().collect()
     }
 }
 
@@ -128,7 +128,7 @@ struct SentinelConfParser {
     /// The first line that defines a user.
     user_at: Option<ConfLocation>,
     acl_file: Option<(ConfLine, Bytes)>,
-    speaks_tls: bool,
+    values: LineValues,
 }
 
 impl SentinelConfParser {
@@ -158,10 +158,11 @@ impl SentinelConfParser {
         let [path] = values else {
             return self.refuse(line, format!("include: wrong number of arguments{}", comment_hint(values)));
         };
+        let has_too_many = self.depth == DEPTH_MAX || self.files > FILES_MAX;
         let opened = match std::str::from_utf8(path) {
-            _ if self.depth == DEPTH_MAX || self.files > FILES_MAX => {
-                Err("too many files: a file includes itself".into())
-            }
+            // Report only the first error, because a file that includes itself would cause many.
+            _ if has_too_many && self.incomplete => return,
+            _ if has_too_many => Err("too many files: a file includes itself".into()),
             Ok(path) if is_garbled(path) => Err(NOT_UTF8.to_owned()),
             Ok(path) => open(&self.folder.join(path)),
             Err(_) => Err("not valid UTF-8".to_owned()),
@@ -175,8 +176,6 @@ impl SentinelConfParser {
                 }
                 self.depth -= 1;
             }
-            // Report only the first error, because a file that includes itself would cause many.
-            Err(_) if self.incomplete => {}
             Err(fault) => {
                 self.refuse(line, format!("include: {fault}"));
                 self.incomplete = true;
@@ -229,7 +228,7 @@ impl SentinelConfParser {
 
     fn ordinary(&mut self, line: &ConfLine, name: &[u8], values: &[Bytes]) {
         let name = std::str::from_utf8(name).unwrap_or_default();
-        let Some(what) = redis_directive_note(name) else {
+        let Some(kind) = lines::kind(name) else {
             return self.refuse(line, "unknown Redis or Sentinel directive");
         };
         if !accepts_arg_count(name, values.len()) {
@@ -241,8 +240,6 @@ impl SentinelConfParser {
                 return self.refuse(line, format!("{name}: {NOT_UTF8}"));
             }
             ("dir", folder) => self.folder.push(String::from_utf8_lossy(folder).as_ref()),
-            // If the directive is repeated, the last value wins.
-            ("tls-replication", value) => self.speaks_tls = value.eq_ignore_ascii_case(b"yes"),
             ("requirepass", password) => {
                 self.users.require(password);
                 self.required_password = (!password.is_empty()).then(|| Secret::new(password));
@@ -256,9 +253,21 @@ impl SentinelConfParser {
             ("aclfile", path) => self.acl_file = (!path.is_empty()).then_some((line.clone(), path.clone())),
             _ => {}
         }
-        if !what.is_empty() {
-            self.note(line, format!("{name}: {what}"));
+        self.sort(line, name, kind, &String::from_utf8_lossy(&values[0]));
+    }
+
+    /// Keeps the value of a directive that applies to the whole Sentinel, and adds the note of a harmless one.
+    fn sort(&mut self, line: &ConfLine, directive: &str, kind: LineKind, value: &str) {
+        let name = directive.trim_start_matches("sentinel ");
+        match kind {
+            LineKind::Login => return,
+            LineKind::Harmless(_) if (name, value) == ("port", "0") => {
+                self.note(line, format!("{name}: {}", lines::NO_PLAINTEXT));
+            }
+            LineKind::Harmless(note) => self.note(line, format!("{name}: {note}")),
+            LineKind::Noticed(_) => {}
         }
+        self.values.put(directive, value);
     }
 
     /// Reads the `aclfile`, if any. Like Redis, opens it last, relative to the final `dir`, and
@@ -335,21 +344,37 @@ impl SentinelConfParser {
                     self.note(line, "Sentinel ids and epochs: ignored, the cluster has its own");
                 }
             }
-            SentinelDirective::YesNo(name, what) => match value.to_ascii_lowercase().as_slice() {
-                b"yes" if name != "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
-                b"no" if name == "deny-scripts-reconfig" => self.note(line, format!("{name}: {what}")),
-                b"yes" | b"no" => {}
-                _ => return Err(format!("{name}: expected yes or no")),
-            },
-            SentinelDirective::Global(name, what) => {
+            SentinelDirective::YesNo(name, default) => {
+                let value = String::from_utf8_lossy(value).to_ascii_lowercase();
+                if value != "yes" && value != "no" {
+                    return Err(format!("{name}: expected yes or no"));
+                }
+                if value == default {
+                    // Sentinel writes these lines into every file, so they get no note.
+                    self.values.put(&format!("sentinel {name}"), &value);
+                } else {
+                    self.sort_global(line, name, &value);
+                }
+            }
+            SentinelDirective::Global(name) => {
                 if name == "announce-port" {
                     let port = number(value, name, 0)?;
                     u16::try_from(port).map_err(|_| "announce-port: not a valid port")?;
                 }
-                self.note(line, format!("{name}: {what}"));
+                if name == "announce-ip" {
+                    text_arg(value, name)?;
+                }
+                self.sort_global(line, name, &String::from_utf8_lossy(value));
             }
         }
         Ok(())
+    }
+
+    fn sort_global(&mut self, line: &ConfLine, name: &str, value: &str) {
+        let directive = format!("sentinel {name}");
+        if let Some(kind) = lines::kind(&directive) {
+            self.sort(line, &directive, kind, value);
+        }
     }
 
     fn about_group(&mut self, line: &ConfLine, directive: GroupDirective, values: &[Bytes]) {
@@ -375,7 +400,7 @@ impl SentinelConfParser {
         let good = |(name, _): &(GroupName, SentinelGroupBuilder)| !refused.contains_key(name.as_str());
         let groups = self.groups.into_iter().filter(good);
         let mut groups: Vec<_> = groups.map(|(name, group)| group.build(name)).collect();
-        if self.speaks_tls {
+        if lines::is_yes(self.values.get("tls-replication")) {
             groups.iter_mut().for_each(|group| group.use_tls("tls-replication yes"));
         }
         let refused = self.refused.into_iter();
@@ -386,6 +411,7 @@ impl SentinelConfParser {
                 refused: refused.map(|(name, faults)| RefusedGroup { name, errors: faults }).collect(),
                 users: self.users.into_users(),
                 required_password: self.required_password,
+                noticed_lines: self.values.noticed(),
                 notes: self.notes,
             },
             errors: self.faults,

@@ -1,12 +1,16 @@
 //! Parses the replies of a running Sentinel into groups to import.
 
-use cfgserver_client::replies::{Fields, ReplyError, list};
+use cfgserver_client::login::ClientCredentials;
+use cfgserver_client::replies::{Fields, Info, ReplyError, list};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::settings::{SentinelRepresentation, SettingSpec, TABLE};
+use cfgserver_model::{NoticedLine, NoticedLines, user_or_default};
 
 use super::directive::numeric_settings;
 use super::group::convert_number;
+use super::lines::LineValues;
 use super::source::{ImportValue, SentinelEndpoint, SentinelGroup};
+use super::users::read_users;
 
 /// Parses the reply to `SENTINEL MASTERS` into groups sorted by name. Their replicas and Sentinels
 /// are not filled in yet.
@@ -19,6 +23,36 @@ pub fn read_masters(masters: &Reply) -> Result<Vec<SentinelGroup>, ReplyError> {
         return Err(ReplyError::Malformed("SENTINEL MASTERS lists a group twice"));
     }
     Ok(groups)
+}
+
+/// Returns the noticed lines in a Sentinel's replies to `SENTINEL CONFIG GET *`, `INFO server` and `ACL LIST`, and in the `login`
+/// that it has accepted. Before Redis 6.2, a Sentinel refuses the first and the last, and has no host names or users.
+pub(super) fn read_noticed_lines(
+    config: &Reply,
+    info: &Reply,
+    users: &Reply,
+    login: &ClientCredentials,
+) -> NoticedLines {
+    let mut values = LineValues::default();
+    if let Ok(config) = Fields::parse(config) {
+        for name in ["resolve-hostnames", "announce-hostnames", "announce-ip", "announce-port"] {
+            values.put(&format!("sentinel {name}"), config.get(name).unwrap_or_default());
+        }
+    }
+    if let Some(port) = Info::parse(info).ok().and_then(|info| info.get("tcp_port")) {
+        values.put("port", port);
+    }
+    let mut lines = values.noticed();
+    if login.tls.is_some() {
+        lines.insert(NoticedLine::TlsPort);
+    }
+    if login.password.is_some() {
+        lines.insert(NoticedLine::MissingUser(user_or_default(&login.user).to_owned()));
+    }
+    let users = read_users(users).unwrap_or_default();
+    let with_password = users.records().filter(|(_, user)| user.enabled && !user.passwords.is_empty());
+    lines.extend(with_password.map(|(name, _)| NoticedLine::MissingUser(name.to_string())));
+    lines
 }
 
 impl SentinelGroup {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::operator::Operator;
 use cfgserver_model::resp::glob_matches;
-use cfgserver_model::{GroupMode, HostPort};
+use cfgserver_model::{GroupMode, HostPort, NoticedLine};
 
 use super::source::ImportValue;
 
@@ -23,6 +23,8 @@ pub struct ImportOptions {
     /// nodes run scripts.
     pub without_scripts: bool,
     pub users: UserImportPolicy,
+    /// The directives of the noticed lines that need not be settled.
+    pub waived: Vec<String>,
     /// Remove and re-add a group that the cluster has at another address.
     pub replace: bool,
     /// Whether to overwrite passwords that the cluster already has.
@@ -57,6 +59,13 @@ impl ImportOptions {
     pub(super) fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name.as_bytes());
         (self.only.is_empty() || self.only.iter().any(matches)) && !self.without.iter().any(matches)
+    }
+
+    /// Whether the operator does without a line. Skipping the scripts or the users waives them too.
+    pub(super) fn waives(&self, line: &NoticedLine) -> bool {
+        let is_skipped_script = self.without_scripts && line.script().is_some();
+        let is_skipped_user = self.users == UserImportPolicy::Skip && line.user().is_some();
+        is_skipped_script || is_skipped_user || self.waived.iter().any(|directive| directive == line.directive())
     }
 }
 

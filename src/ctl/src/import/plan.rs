@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use cfgserver_client::replies::printable;
 use cfgserver_model::settings::{self, AUTH_PASS, MODE, QUORUM, REFUSED_AFTER, SettingValueKind, TLS, mode_name};
-use cfgserver_model::{GroupMode, GroupName};
+use cfgserver_model::{GroupMode, GroupName, NoticedLines};
 
 use super::cluster_state::{ClusterState, ExistingGroup, GroupsByPlace};
 use super::options::{ImportOptions, SecretPolicy};
+use super::settle::LinesPlan;
 use super::source::{ImportNote, ImportSource, ImportValue, RefusedGroup, SentinelEndpoint, SentinelGroup};
 use super::users::{UserChange, UserPlan};
 
@@ -17,6 +18,7 @@ pub struct ImportPlan {
     /// The plan for each group, sorted by name.
     pub groups: Vec<GroupPlan>,
     pub users: Vec<UserPlan>,
+    pub lines: LinesPlan,
     /// Notes on anything that is not imported.
     pub notes: Vec<ImportNote>,
     /// Number of source groups excluded by the name filters.
@@ -36,6 +38,8 @@ pub struct GroupPlan {
     /// Number of other Sentinels that monitor this group.
     pub sentinels: usize,
     pub notes: Vec<String>,
+    /// The lines to record on the group, if they differ from its record.
+    pub noticed_lines: Option<NoticedLines>,
 }
 
 /// The action that an import takes for one group.
@@ -104,6 +108,7 @@ impl ImportPlan {
                 replicas: wanted.replicas.clone(),
                 sentinels: wanted.sentinels,
                 notes,
+                noticed_lines: None,
             }
         });
         let refused = source.refused.iter().filter(|group| options.selects(&group.name));
@@ -113,6 +118,7 @@ impl ImportPlan {
             left_out: source.groups.len() + source.refused.len() - groups.len(),
             groups,
             users: Vec::new(),
+            lines: LinesPlan::default(),
             notes: source.notes.clone(),
         }
     }
@@ -133,7 +139,7 @@ impl ImportPlan {
                 }
             })
             .collect();
-        Self { left_out: all - groups.len(), groups, users: Vec::new(), notes: Vec::new() }
+        Self { left_out: all - groups.len(), groups, users: Vec::new(), lines: LinesPlan::default(), notes: Vec::new() }
     }
 
     /// Whether any group or user is refused.
@@ -185,8 +191,9 @@ impl ImportPlan {
 
     /// Whether the plan has nothing to do.
     pub fn is_done(&self) -> bool {
-        let done = |group: &GroupPlan| group.change == ImportChange::Nothing;
-        self.groups.iter().all(done) && self.users.iter().all(UserPlan::is_done)
+        self.lines.carried.is_empty()
+            && self.groups.iter().all(GroupPlan::is_done)
+            && self.users.iter().all(UserPlan::is_done)
     }
 }
 
@@ -194,6 +201,11 @@ impl GroupPlan {
     fn refused(group: &RefusedGroup) -> Self {
         let faults: Vec<_> = group.errors.iter().map(ToString::to_string).collect();
         Self { name: group.name.clone(), change: ImportChange::Refused(faults.join("; ")), ..Self::default() }
+    }
+
+    /// Whether nothing needs to be sent for this group.
+    pub fn is_done(&self) -> bool {
+        self.change == ImportChange::Nothing && self.noticed_lines.is_none()
     }
 
     /// Turns a node's error reply to one of this group's requests into advice, if it is about a
@@ -222,6 +234,18 @@ impl GroupPlan {
 
     /// Returns the commands that apply this group's change, in order. Each is safe to repeat.
     pub fn requests(&self) -> Vec<Vec<String>> {
+        let mut requests = self.change_requests();
+        if let Some(lines) = &self.noticed_lines {
+            let lines = serde_json::to_string(lines).unwrap_or_default();
+            let record = vec!["CFG".to_owned(), "MIGRATION".to_owned(), self.name.clone(), lines];
+            // A new group must exist first. An existing one must lose its waived lines before its mode changes.
+            let position = if self.change.new_group().is_some() { requests.len() } else { 0 };
+            requests.insert(position, record);
+        }
+        requests
+    }
+
+    fn change_requests(&self) -> Vec<Vec<String>> {
         let name = &self.name;
         let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         if let ImportChange::Set(changes) = &self.change {

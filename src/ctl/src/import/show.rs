@@ -3,13 +3,21 @@
 use std::fmt::Write;
 
 use cfgserver_client::terminal::unless_zero;
+use cfgserver_model::NoticedLine;
+use cfgserver_model::text::count;
 
 use super::plan::{GroupPlan, ImportChange, ImportPlan, SettingChange};
+use super::settle::{LinesPlan, UnsettledLine};
 use super::source::ImportValue;
 use super::users::{UserChange, UserPlan};
 
 /// Maximum number of replicas listed per group; the rest are only counted.
 const REPLICAS_SHOWN: usize = 8;
+const SANDBOX: &str = "    Each node's host needs the script. To move an address under systemd, it also needs the capabilities \
+    under \"Service sandbox\" on the manual's installation page.\n";
+const RECORDED: &str = "Mode manage is refused until each line is settled, or waived with --waive DIRECTIVE.\n";
+const NOT_RECORDED: &str = "The cluster cannot record these lines until its upgrade is complete, or for a user who may not \
+    change it: check them yourself before mode manage.\n";
 
 impl ImportPlan {
     /// Formats the whole plan: one block per group, followed by the summary.
@@ -21,12 +29,16 @@ impl ImportPlan {
         for user in &self.users {
             show_user(&mut text, user);
         }
+        for setting in &self.lines.carried {
+            _ = writeln!(text, "~ cluster: set {setting} yes");
+        }
         if !self.notes.is_empty() {
             text.push_str("\nNot imported from the file:\n");
             for note in &self.notes {
                 _ = writeln!(text, "  {}: {}", note.at, note.text);
             }
         }
+        show_unsettled(&mut text, &self.lines);
         _ = writeln!(text, "\n{}", self.summary());
         text
     }
@@ -62,6 +74,21 @@ impl ImportPlan {
             self.users.iter().filter(|user| user.is_done() && user.change != UserChange::LeaveOpen).count()
         )
     }
+}
+
+fn show_unsettled(text: &mut String, plan: &LinesPlan) {
+    if plan.unsettled.is_empty() {
+        return;
+    }
+    text.push_str("\nClients or operators depend on these lines. Settle them before you stop a Sentinel:\n");
+    for UnsettledLine { line, remedy, groups } in &plan.unsettled {
+        let groups = count(*groups as u64, "group");
+        _ = writeln!(text, "! {line} ({groups}): {remedy}");
+        if matches!(line, NoticedLine::ClientReconfigScript(_)) {
+            text.push_str(SANDBOX);
+        }
+    }
+    text.push_str(if plan.is_recorded { RECORDED } else { NOT_RECORDED });
 }
 
 fn show_user(text: &mut String, user: &UserPlan) {
@@ -118,6 +145,11 @@ fn show_group(text: &mut String, group: &GroupPlan) {
     if group.sentinels > 0 {
         let all = group.sentinels + 1;
         _ = writeln!(text, "    Sentinels monitoring it: {all}; stop them all before switching to manage mode");
+    }
+    if let Some(lines) = &group.noticed_lines {
+        let lines: Vec<String> = lines.iter().map(ToString::to_string).collect();
+        let lines = if lines.is_empty() { "none".to_owned() } else { lines.join(", ") };
+        _ = writeln!(text, "    lines to check before mode manage: {lines}");
     }
     for note in &group.notes {
         _ = writeln!(text, "    note: {note}");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cfgserver_io::secret::Secret;
 use cfgserver_model::settings::TLS;
-use cfgserver_model::{Address, GroupName};
+use cfgserver_model::{Address, GroupName, NoticedLines};
 
 use super::users::SourceUsers;
 
@@ -20,7 +20,9 @@ pub struct ImportSource {
     pub users: SourceUsers,
     /// The `requirepass` value, used to authenticate to nodes that got it from an earlier import.
     pub required_password: Option<Secret>,
-    /// Notes on anything that is not imported.
+    /// The noticed lines that apply to all groups, except the users of a file.
+    pub noticed_lines: NoticedLines,
+    /// Notes on the harmless lines that are not imported.
     pub notes: Vec<ImportNote>,
 }
 

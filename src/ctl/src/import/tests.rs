@@ -4,6 +4,7 @@
 mod files;
 mod included;
 mod live;
+mod noticed;
 mod plans;
 mod random;
 mod refused;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_client::replies::{ReplyError, list};
+use cfgserver_model::NoticedLine;
 use cfgserver_model::access::{
     AclRule, PayloadSanitization, PermissiveVocabulary, SetUserError, User, UserName, Users, merge_selectors,
 };
@@ -35,6 +36,8 @@ pub struct UserPlan {
     pub rules: Vec<AclRule>,
     /// The user's resulting rules for display, with passwords masked.
     pub shown: String,
+    /// The line that stays unsettled unless the user is imported, because a password of its clients would not work.
+    lost_login: Option<NoticedLine>,
 }
 
 /// The action that an import takes for one ACL user.
@@ -80,8 +83,8 @@ impl SourceUsers {
 impl UserPlan {
     fn new(name: &UserName, wanted: &SourceUser, present: &Users, secrets: SecretPolicy) -> Self {
         let SourceUser { directive, rules } = wanted;
-        let (change, shown) = match present.preview_rules(name, rules, &PermissiveVocabulary) {
-            Err(refusal) => (UserChange::Refused(explain(refusal)), String::new()),
+        let (change, shown, lost_login) = match present.preview_rules(name, rules, &PermissiveVocabulary) {
+            Err(refusal) => (UserChange::Refused(explain(refusal)), String::new(), None),
             Ok(wanted) => {
                 let same = |known: &User| without_payload(known) == without_payload(&wanted);
                 let change = match (present.get(name.as_str()), present.record(name)) {
@@ -90,10 +93,15 @@ impl UserPlan {
                     _ if secrets == SecretPolicy::Overwrite => UserChange::Replace,
                     _ => UserChange::Keep,
                 };
-                (change, masked(&wanted))
+                (change, masked(&wanted), lost_login(name, &wanted, present))
             }
         };
-        Self { name: name.clone(), directive, change, rules: rules.clone(), shown }
+        Self { name: name.clone(), directive, change, rules: rules.clone(), shown, lost_login }
+    }
+
+    /// Returns the noticed line of a user that is not imported, although clients log in as it.
+    pub(super) fn noticed_line(&self) -> Option<NoticedLine> {
+        if self.is_done() { self.lost_login.clone() } else { None }
     }
 
     /// Whether nothing needs to be sent for this user.
@@ -111,6 +119,16 @@ impl UserPlan {
     pub fn restricts_anonymous_clients(&self) -> bool {
         !self.is_done() && self.name == UserName::default()
     }
+}
+
+/// Returns the noticed line of a user of the source, if the cluster does not have all of its passwords.
+fn lost_login(name: &UserName, wanted: &User, present: &Users) -> Option<NoticedLine> {
+    let known = present.record(name).map_or(&[][..], |known| &known.passwords);
+    if !wanted.enabled || wanted.passwords.iter().all(|password| known.contains(password)) {
+        return None;
+    }
+    let name = name.to_string();
+    Some(if known.is_empty() { NoticedLine::MissingUser(name) } else { NoticedLine::DifferentUser(name) })
 }
 
 /// Skips the users whose import would lock out clients that the cluster serves without

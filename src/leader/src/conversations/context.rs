@@ -14,7 +14,7 @@ use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::{
-    Address, ClockReading, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, RedisClusterName,
+    Address, ClockReading, Group, GroupId, HostName, InstanceSetups, Instant, NodeId, NodeOptions, RedisClusterName,
     RedisClusterSnapshot, RequestedBy, RequiredCommand, Revision, Sighting, Sightings, Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
@@ -44,6 +44,10 @@ pub trait LeaderContext: Send + Sync {
     /// Whether the nodes are on several hosts.
     fn has_remote_peer(&self) -> bool {
         false
+    }
+    /// Returns the options that the nodes have last reported.
+    fn node_options(&self) -> BTreeMap<NodeId, NodeOptions> {
+        BTreeMap::new()
     }
     /// Returns the addresses of the nodes that are registered by host name. They are known while a host is drained.
     fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {

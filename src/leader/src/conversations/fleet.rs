@@ -183,6 +183,7 @@ fn make_plan(
         cluster_nodes: &replies.cluster_nodes,
         joined: &replies.joined,
         keepers: &keepers,
+        node_options: &context.node_options(),
         instance: &instance,
         wall: context.times().wall,
     };

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use cfgserver_model::settings::{self, SettingSpec, TABLE};
 use cfgserver_model::text::{count, count_have, count_with_verb};
 use cfgserver_model::{Group, GroupConfig, GroupMode, GroupName, SettingOverrides, ValueChange};
-use cfgserver_state::{Command, CommandOutcome, Entry, FleetChange, LEVEL, Rejection, SettingSource, State, apply};
+use cfgserver_state::{
+    Command, CommandOutcome, Entry, FleetChange, LEVEL, Rejection, SettingSource, State, apply, migration,
+};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
 use super::settings::{rows, text};
@@ -56,6 +58,10 @@ pub(super) fn describe(draft: &mut FleetPlanDraft<'_>) {
     warn(draft, &after);
     sentinels::warn(draft, &after);
     draft.plan.mind.extend(draft.input.admission.warnings(&after, draft.change.groups.keys()));
+    let unsettled = migration::manage_refusal(draft.state, &after, draft.input.node_options);
+    if !unsettled.is_empty() {
+        draft.refuse(RefusalCode::CannotChange, &[], unsettled);
+    }
     joining_instances::warn(draft, &after);
     splits::warn(draft, &after);
     regions::warn(draft, &after);

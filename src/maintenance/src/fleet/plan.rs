@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
-    Address, Author, Group, GroupMode, GroupName, InstanceInfo, RedisClusterName, Revision, Timestamp, ValueChange,
+    Address, Author, Group, GroupMode, GroupName, InstanceInfo, NodeId, NodeOptions, RedisClusterName, Revision,
+    Timestamp, ValueChange,
 };
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::proxies::{AllowlistSupport, Fork};
@@ -58,6 +59,8 @@ pub struct FleetPlanInput<'a> {
     pub client_lists: &'a dyn Fn(&PoolName) -> AllowlistSupport,
     /// The Sentinels found among the clients of each queried instance.
     pub sentinels: &'a BTreeMap<Address, ObservedSentinels>,
+    /// The options that the nodes have last reported.
+    pub node_options: &'a BTreeMap<NodeId, NodeOptions>,
     /// The seeds of Redis Clusters that are new or have changed.
     pub seeds: &'a BTreeMap<RedisClusterName, SeedDiscovery>,
     /// The observations of the nodes and spares of Redis Clusters that have Redis settings.

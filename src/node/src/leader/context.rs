@@ -13,7 +13,8 @@ use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks, 
 use cfgserver_maintenance::credentials::CredentialsProgress;
 use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::{
-    Address, ClockReading, GroupId, HostName, Instant, NodeId, RequestedBy, Revision, Sighting, Sightings, Term,
+    Address, ClockReading, GroupId, HostName, Instant, NodeId, NodeOptions, RequestedBy, Revision, Sighting, Sightings,
+    Term,
 };
 use cfgserver_protocol::{WriteError, WriteReply};
 use cfgserver_redis_cluster::ObservedClusters;
@@ -44,6 +45,10 @@ impl LeaderContext for LeaderState {
 
     fn has_remote_peer(&self) -> bool {
         self.board.status().has_remote_peer()
+    }
+
+    fn node_options(&self) -> BTreeMap<NodeId, NodeOptions> {
+        self.board.status().node_options.clone()
     }
 
     fn named_nodes(&self) -> BTreeMap<NodeId, Vec<IpAddr>> {

@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use cfgserver_model::runtime_settings::DebugPeriod;
-use cfgserver_model::{AnnounceMode, DurationMs, Endpoint, Event, EventKind, GroupId, Revision, Switch};
+use cfgserver_model::{AnnounceMode, DurationMs, Endpoint, Event, EventKind, GroupId, Revision, ScriptPolicy, Switch};
 use cfgserver_state::State;
 use cfgserver_state::scripts::{
     CommandLine, JobId, JobResult, JobState, ReconfigRole, ScriptExitStatus, ScriptQueue, reconfig_script, scripts_for,
@@ -16,8 +16,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tracing::{debug, info, warn};
 
+use super::ScriptRunnerParts;
 use super::process::{self, ScriptSpawnError};
-use super::{ScriptPolicy, ScriptRunnerParts};
 use crate::events::Subscription;
 
 /// A new leader reruns the client-reconfig-script for switches within this window, because the

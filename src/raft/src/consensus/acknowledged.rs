@@ -6,13 +6,14 @@
 //! progress, and the node exits when one reports more than it has, before its first vote
 //! (`elections`). The exchange is scheduled in `monitors`.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cfgserver_io::{lock, watch};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::release::Release;
-use cfgserver_model::{NodeId, NodeWarnings, ProtectionWish, Term, is_default};
+use cfgserver_model::{NodeId, NodeOptions, NodeWarnings, ProtectionWish, Term, is_default};
 use cfgserver_state::LEVEL;
 use cfgserver_state::logins::LoginRecord;
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,8 @@ pub(super) struct PeerSelfReport {
     /// The digest of the node's [`LoginRecord`], while it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) logins: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) options: Option<NodeOptions>,
 }
 
 /// Reply to a ping: the callee's own status, and the highest progress that it remembers of the
@@ -146,7 +149,17 @@ impl ConsensusCore {
             complaints,
             protected: self.feed.ready().then(|| self.is_protected()),
             protection_wish: self.protection.wish,
+            options: self.options.get().copied(),
         }
+    }
+
+    /// Returns the options of this node, and those that the other members have last reported.
+    pub(super) fn node_options(&self) -> BTreeMap<NodeId, NodeOptions> {
+        let options_of = |id: NodeId| {
+            if id == self.me { self.options.get().copied() } else { self.contacts.acknowledged(id)?.options }
+        };
+        let state = self.feed.state();
+        state.nodes().keys().filter_map(|id| Some((*id, options_of(*id)?))).collect()
     }
 
     /// Records a peer's report and builds the reply, which includes the highest progress known of

@@ -6,6 +6,7 @@ mod groups;
 mod history;
 mod joined;
 mod names;
+mod noticed_lines;
 mod planned;
 mod redis_clusters;
 mod rollout;

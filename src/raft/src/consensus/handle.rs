@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cfgserver_io::{lock, watch};
 use cfgserver_model::partition::Presence;
-use cfgserver_model::{DurationMs, Instant, NodeId, NodeWarnings, RequestedBy};
+use cfgserver_model::{DurationMs, Instant, NodeId, NodeOptions, NodeWarnings, RequestedBy};
 use cfgserver_model::{Isolation, MajorityContact};
 use cfgserver_protocol::{
     NodeStatus, PeerStatus, RaftRole, Requester, VoteAck, VoteReport, Write, WriteError, WriteReply,
@@ -127,6 +127,11 @@ impl RaftHandle {
         *lock(&self.core.complaints) = complaints;
     }
 
+    /// Sets the options that this node reports to its peers. They cannot change while it runs.
+    pub fn set_options(&self, options: NodeOptions) {
+        _ = self.core.options.set(options);
+    }
+
     /// Adds to the record that this node exchanges with its peers, and returns all of it.
     pub fn share_logins(&self, own: &LoginRecord) -> LoginRecord {
         let mut shared = lock(&self.core.logins);
@@ -164,6 +169,7 @@ impl RaftHandle {
             disk_free: self.core.store.free_bytes(),
             lacks_room: self.core.store.room() != DiskSpace::Enough,
             complaints,
+            node_options: self.core.node_options(),
             ..base.clone()
         }
     }

@@ -13,8 +13,8 @@ use cfgserver_io::{lock, watch};
 use cfgserver_model::locks::Checked;
 use cfgserver_model::release::Release;
 use cfgserver_model::{
-    DurationMs, InitialDefaults, Instant, MajorityContact, Node, NodeId, NodeProtection, NodeRole, NodeWarnings,
-    RequestedBy, Term,
+    DurationMs, InitialDefaults, Instant, MajorityContact, Node, NodeId, NodeOptions, NodeProtection, NodeRole,
+    NodeWarnings, RequestedBy, Term,
 };
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -67,6 +67,8 @@ pub(crate) struct ConsensusCore {
     pub(super) changing: tokio::sync::Mutex<()>,
     /// Problems that this node reports about itself.
     pub(super) complaints: Mutex<NodeWarnings>,
+    /// The options that this node reports to its peers.
+    pub(super) options: OnceLock<NodeOptions>,
     /// What this node and its peers know of clients without a login; `None` unless the cluster waits to be closed.
     pub(super) logins: Mutex<Option<cfgserver_state::logins::LoginRecord>>,
     /// Author of the last membership change during this node's leadership.

@@ -178,6 +178,7 @@ pub async fn start(options: StartOptions) -> Result<(RaftHandle, Acceptor), Star
         incoming: Mutex::default(),
         changing: tokio::sync::Mutex::new(()),
         complaints: Mutex::default(),
+        options: OnceLock::new(),
         logins: Mutex::default(),
         members_by: Mutex::default(),
         handovers: Handovers::default(),

@@ -12,7 +12,7 @@ use cfgserver_protocol::{
     AdminRequest, Requester, VoteAck, VoteReport, Write, WriteError, WriteReply, group_to_be_managed,
 };
 use cfgserver_state::sentinel::errors::TOO_OLD;
-use cfgserver_state::{BASE_LEVEL, Command, CommandOutcome, Entry, State};
+use cfgserver_state::{BASE_LEVEL, Command, CommandOutcome, Entry, State, migration};
 use openraft::errors::{ClientWriteError, RaftError};
 
 use super::handle::PEER_DOWN_MS;
@@ -55,6 +55,7 @@ impl ConsensusCore {
     pub(super) async fn propose_locked(&self, command: Command, by: RequestedBy) -> Result<Forwarded, WriteError> {
         self.raise_level_for(&command).await?;
         let entry = Entry::proposed(command, self.clock.times(), by);
+        self.check_noticed_lines(&entry)?;
         if defects::is_on(Mutation::EventBeforeCommit) {
             self.feed.publish_uncommitted(&entry);
         }
@@ -73,6 +74,22 @@ impl ConsensusCore {
             Ok(Err(error)) => Err(write_error(error)),
             Err(_) => Err(WriteError::Unknown),
         }
+    }
+
+    /// Refuses to put an imported group into mode `manage` while lines of its Sentinels are unsettled. A fleet file gets the
+    /// same refusal from its plan.
+    fn check_noticed_lines(&self, entry: &Entry) -> Result<(), WriteError> {
+        let (Command::Set { name, .. } | Command::Configure { name, .. }) = &entry.command else {
+            return Ok(());
+        };
+        let before = self.feed.state();
+        if before.group_named(name.as_str()).is_none_or(|group| group.noticed_lines.is_empty()) {
+            return Ok(());
+        }
+        let mut after = State::clone(&before);
+        cfgserver_state::apply(&mut after, entry);
+        let refusal = migration::manage_refusal(&before, &after, &self.node_options());
+        if refusal.is_empty() { Ok(()) } else { Err(WriteError::Refused(refusal.join(" "))) }
     }
 
     /// Raises the cluster's feature level if the command needs it and every node supports it. Above

@@ -573,6 +573,7 @@ impl TranscriptNode {
             cluster_nodes: &BTreeMap::new(),
             joined: &BTreeMap::new(),
             keepers: &[],
+            node_options: &BTreeMap::new(),
             wall: self.wall,
             new_instances: &BTreeMap::new(),
             admission: &Default::default(),

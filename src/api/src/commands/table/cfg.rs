@@ -6,8 +6,8 @@ use crate::commands::spec::Run::{List, Plain};
 use crate::commands::spec::{Spec, help};
 use crate::commands::{
     author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, joined, keeper, local, lost,
-    metrics, node as this_node, password, pools, proxies, reads, redis_cluster, redis_settings, region, replica,
-    sentinel_write, start, status, topology,
+    metrics, migration, node as this_node, password, pools, proxies, reads, redis_cluster, redis_settings, region,
+    replica, sentinel_write, start, status, topology,
 };
 
 /// The entry for CFG itself, without its subcommands.
@@ -214,6 +214,16 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         since: "0.2.0",
         run: Plain(metrics::metrics),
         ..EARLY_ROW
+    },
+    Spec {
+        name: "cfg|migration",
+        usage: "[<group> <lines>]",
+        summary: "Shows or records the lines of a sentinel.conf that must be settled before mode manage. Used by cfgserver import.",
+        since: "0.9.0",
+        // Reading is restricted like a change, because the reply names the users.
+        changes: cluster,
+        run: Plain(migration::migration),
+        ..STATE_ROW
     },
     Spec {
         name: "cfg|monitor",

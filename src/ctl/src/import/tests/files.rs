@@ -60,12 +60,11 @@ master-reboot-down-after-period 0, parallel-syncs 1, rename-command config=guess
     note: quorum 5 exceeds the number of nodes (3): lowered to 2, a majority
 
 Not imported from the file:
-  line 3: port: use cfgserver serve --listen instead
+  line 3: port: the nodes take it with cfgserver init --sentinel-port (sentinel-listen), or with --listen
   line 4: bind: use cfgserver serve --listen instead
   line 5: daemonize: a node stays in the foreground: let the service manager run it
   line 6: protected-mode: ignored, does not apply to cfgserver
   line 20: Sentinel ids and epochs: ignored, the cluster has its own
-  line 29: announce-ip: set it on each node with cfgserver call SENTINEL CONFIG SET
   line 30: sentinel-pass: use --cluster-secret-file on the nodes instead
 
 groups: 2 to monitor, 0 to set, 0 unchanged

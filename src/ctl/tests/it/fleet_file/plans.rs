@@ -123,6 +123,7 @@ impl Cluster {
                 cluster_nodes: &BTreeMap::new(),
                 joined: &BTreeMap::new(),
                 keepers: &[],
+                node_options: &BTreeMap::new(),
                 wall: Timestamp(1),
                 new_instances: &seen,
                 admission: &self.admission,

@@ -189,3 +189,13 @@ fn a_group_that_never_pauses_keeps_its_bytes() {
     super::record(&mut book, "group", &group);
     book.close();
 }
+
+#[test]
+fn a_group_with_noticed_lines_keeps_its_bytes() {
+    let mut book =
+        Book::new("noticed-lines.txt", "An imported group with noticed lines: a format byte, then MessagePack.");
+    let mut group = cfgserver_model::testing::group();
+    group.noticed_lines = super::noticed_lines::all();
+    super::record(&mut book, "group", &group);
+    book.close();
+}

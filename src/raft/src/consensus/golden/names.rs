@@ -38,6 +38,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Supervised { .. } => "supervised",
         Command::SetCredentials { .. } => "set credentials",
         Command::NoteInstances { .. } => "note instances",
+        Command::NoticeLines { .. } => "notice lines",
         Command::Stand { .. } => "stand",
         Command::CountOnce { .. } => "count once",
         Command::Readdress { .. } => "readdress",

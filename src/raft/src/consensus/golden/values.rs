@@ -274,6 +274,7 @@ pub(super) fn commands() -> Vec<Command> {
         Command::Set { name: name("orders"), settings: vec![Setting::PartitionPause(false)] },
     ]);
     commands.extend(super::credentials::commands());
+    commands.push(Command::NoticeLines { name: name("orders"), lines: super::noticed_lines::all() });
     commands
 }
 
