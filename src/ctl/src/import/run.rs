@@ -21,10 +21,12 @@ use cfgserver_redis::{Link, RedisReply, request};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
 
 use super::admission::Admission;
-use super::{ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, sentinel_files, tls_only, watching};
+use super::{
+    ImportJob, ImportOrigin, RemoteServer, UserImportPolicy, line_requests, sentinel_files, tls_only, watching,
+};
 use crate::import::{
-    ClusterState, GroupPlan, ImportChange, ImportPlan, ImportSource, ReplyError, UserPlan, export, export_users,
-    leave_open, read_masters, read_users,
+    ClusterState, GroupPlan, ImportPlan, ImportSource, ReplyError, UserPlan, export, export_users, leave_open,
+    read_masters, read_users,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,6 +79,8 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     }
     let admission = Admission::of(&to, &plan).await?;
     admission.mark(&mut plan);
+    let migration = line_requests::ask_cluster(&mut node).await?;
+    plan.settle_lines(&source, &present, migration.as_ref(), &import.options);
     say(&format!(
         "from {}\nto   cluster {} at {} (nodes: {})\n\n{}",
         import.origin_text(),
@@ -122,6 +126,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
         return Ok(EXIT_FAILED);
     }
     import.operator.identify(&mut node.link, CALL_TIMEOUT).await;
+    line_requests::carry_over(&mut node, &plan.lines).await?;
     let carried_out = node.carry_out(&plan, import.beside_sentinels).await;
     // Print the warning about Sentinels last, or the output for many groups would bury it.
     say(&sentinels.text);
@@ -233,7 +238,8 @@ async fn ask_sentinel(sentinel: &RemoteServer) -> anyhow::Result<ImportSource> {
             group.complete(replicas, sentinels).with_context(|| format!("group {}", group.name))?;
         }
     }
-    Ok(ImportSource { groups: live, ..ImportSource::default() })
+    let noticed_lines = line_requests::ask_sentinel(&mut link, &sentinel.login).await?;
+    Ok(ImportSource { groups: live, noticed_lines, ..ImportSource::default() })
 }
 
 async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<RedisReply>> {
@@ -279,7 +285,7 @@ impl ImportRequests for NodeClient {
 
     async fn carry_out(&mut self, plan: &ImportPlan, insists: bool) -> anyhow::Result<usize> {
         let mut failed = 0;
-        for group in plan.groups.iter().filter(|group| group.change != ImportChange::Nothing) {
+        for group in plan.groups.iter().filter(|group| !group.is_done()) {
             match self.do_one(group, insists).await? {
                 None => say(&format!("{}: done\n", group.name)),
                 Some(refusal) if ErrorReplyKind::of(&refusal).requires_auth() => bail!(
