@@ -8,25 +8,30 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::bail;
 use cfgserver_agent::proxy_file::{ProxyServer, read_pools};
-use cfgserver_client::ask::{EXIT_FAILED, EXIT_OK, FLEET_TIMEOUT, NodeClient, block_on};
+use cfgserver_client::ask::{EXIT_OK, FLEET_TIMEOUT, NodeClient, block_on};
 use cfgserver_client::login::{ClientCredentials, ClusterClient};
 use cfgserver_client::replies::{Fields, Info, list};
 use cfgserver_client::terminal::{read_file, say};
 use cfgserver_io::files::SharedLimit;
 use cfgserver_io::{complain, net};
+use cfgserver_maintenance::fleet::may_be_in_file;
+use cfgserver_model::access::Users;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, GroupConfig, HostPort, Setting, settings, text};
+use cfgserver_model::{Address, Endpoint, GroupConfig, GroupName, HostPort, NoticedLines, Setting, settings, text};
 use cfgserver_protocol::{Fleet, FleetGroup};
 use cfgserver_redis::{Link, LinkError, request};
+use cfgserver_state::migration::remedy;
 use futures_util::future::join_all;
 
 use super::table::{from_text, row};
 use super::{ImportContext, ProxyFile, ServerInfoReply, import, to_toml};
 use crate::fleet_file::FleetRequests;
 use crate::import::{
-    CONF_BYTES_MAX, ImportValue, SentinelEndpoint, SentinelGroup, has_initial_defaults, read_sentinel_conf,
+    CONF_BYTES_MAX, ImportValue, SecretPolicy, SentinelGroup, has_initial_defaults, noticed_lines_of,
+    read_sentinel_conf,
 };
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +39,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers queried concurrently.
 const CONCURRENCY: usize = 200;
+/// Maximum number of rejected lines that are named for one sentinel.conf.
+const FAULTS_SHOWN: usize = 100;
 
 /// Prints a fleet file with the pools of the proxies, and returns the exit code. One of the files
 /// may be a sentinel.conf.
@@ -53,9 +60,7 @@ pub fn import_files(
             let name = path.display().to_string();
             let content = read_file(path, &mut SharedLimit::new(CONF_BYTES_MAX))?;
             if is_conf(&content) {
-                let (fleet, missing) = sentinel_groups(path)?;
-                known.sentinel.groups.extend(fleet.groups);
-                notes.extend(missing);
+                known.sentinel.groups.extend(sentinel_groups(path, &mut notes)?);
                 continue;
             }
             let pools = read_pools(&content).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
@@ -74,17 +79,23 @@ pub fn import_files(
         if !has_sentinel_timings {
             known.sentinel.groups.values_mut().for_each(keep_sentinel_timings);
         }
-        known.hosts = resolve(&proxies).await;
+        known.hosts = resolve(server_hosts(&proxies)).await;
+        if !proxies.is_empty() {
+            locate_named_instances(&mut known.sentinel).await;
+        }
         known.info_replies = ask_servers(&proxies, &known, login).await;
         let mut imported = import(&proxies, &known);
         notes.append(&mut imported.notes);
+        notes.extend(left_out(&known.sentinel, &imported.fleet));
         for note in &notes {
             complain!("cfgserver: {note}");
         }
         say("# Settings unrelated to routing, such as listen and timeout, stay in the proxies' own files.\n");
         say(&to_toml(&imported.fleet));
-        let is_empty = imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty();
-        Ok(if is_empty { EXIT_FAILED } else { EXIT_OK })
+        if imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty() {
+            bail!("the fleet file is empty: the files have no pool or new group that could be converted");
+        }
+        Ok(EXIT_OK)
     })
 }
 
@@ -118,14 +129,30 @@ fn servers(proxies: &[ProxyFile]) -> impl Iterator<Item = &ProxyServer> {
     proxies.iter().flat_map(|file| &file.pools).flat_map(|pool| &pool.servers)
 }
 
-async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
+fn server_hosts(proxies: &[ProxyFile]) -> BTreeSet<String> {
     let addresses = servers(proxies).flat_map(|server| std::iter::once(&server.address).chain(&server.replicas));
     let hosts = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()));
-    let mut found = BTreeMap::new();
-    for host in hosts.filter(|host| !host.starts_with('/') && host.parse::<IpAddr>().is_err()) {
-        if found.contains_key(&host) {
-            continue;
+    hosts.filter(|host| !host.starts_with('/') && host.parse::<IpAddr>().is_err()).collect()
+}
+
+/// Gives the named instances of a sentinel.conf their addresses, by which the servers of proxies are matched to groups.
+async fn locate_named_instances(fleet: &mut Fleet) {
+    let named = fleet.groups.values().flat_map(|group| &group.hosts);
+    let ips = resolve(named.map(|(_, host)| host.to_string()).collect()).await;
+    for group in fleet.groups.values_mut() {
+        let mut places = group.endpoints();
+        for place in &mut places {
+            if let Some(ip) = place.host.as_ref().and_then(|host| ips.get(host.as_str())) {
+                place.address.ip = *ip;
+            }
         }
+        group.set_endpoints(places);
+    }
+}
+
+async fn resolve(hosts: BTreeSet<String>) -> BTreeMap<String, IpAddr> {
+    let mut found = BTreeMap::new();
+    for host in hosts {
         if let Ok(ips) = net::resolve(host.clone(), RESOLVE_TIMEOUT).await
             && let Some(ip) = ips.iter().find(|ip| ip.is_ipv4()).or(ips.first())
         {
@@ -176,40 +203,73 @@ async fn ask(address: Address, login: &ClientCredentials) -> Option<ServerInfoRe
 
 /// Whether the content is a sentinel.conf rather than a proxy file.
 fn is_conf(content: &[u8]) -> bool {
-    text::decode(content).lines().any(|line| {
+    text::decode(content).split(['\n', '\r']).any(|line| {
         let line = line.trim_ascii_start().to_ascii_lowercase();
-        line.starts_with("sentinel ") || line.starts_with("sentinel\t")
+        matches!(line.split_once([' ', '\t']), Some(("sentinel" | "include", _)))
     })
 }
 
-/// Returns the groups of a sentinel.conf, and notes on anything that is not imported.
-fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
-    let source = read_sentinel_conf(path)?.skip_refused();
-    let name = path.display();
-    let refused = source.refused.iter();
-    let mut notes: Vec<String> = refused.map(|group| format!("{name}: group {} was skipped", group.name)).collect();
-    let mut fleet = Fleet::default();
-    for wanted in source.groups {
-        match group(&wanted, &mut notes) {
-            Some(group) => _ = fleet.groups.insert(wanted.name, group),
-            None => notes.push(format!("{name}: group {} was skipped: its primary has a host name", wanted.name)),
+/// Returns the groups of a sentinel.conf. Adds notes on what could not be read, and on the noticed lines.
+fn sentinel_groups(path: &Path, notes: &mut Vec<String>) -> anyhow::Result<BTreeMap<GroupName, FleetGroup>> {
+    let conf = read_sentinel_conf(path)?;
+    let name = path.display().to_string();
+    let faults = conf.all_faults();
+    notes.extend(faults.iter().take(FAULTS_SHOWN).map(|fault| fault.in_file(&name)));
+    if faults.len() > FAULTS_SHOWN {
+        notes.push(format!("{name}: {} refused", text::count_are((faults.len() - FAULTS_SHOWN) as u64, "more line")));
+    }
+    let source = conf.source;
+    notes.extend(source.refused.iter().map(|group| format!("{name}: group {} was skipped", group.name)));
+    let mut noticed: NoticedLines = source.noticed_lines;
+    let mut groups = BTreeMap::new();
+    for wanted in &source.groups {
+        noticed.extend(noticed_lines_of(wanted));
+        match group(wanted, notes) {
+            Ok(group) => _ = groups.insert(wanted.name.clone(), group),
+            Err(why) => notes.push(format!("{name}: group {} was skipped: {why}", wanted.name)),
         }
     }
-    Ok((fleet, notes))
+    let mut shown = BTreeSet::new();
+    for line in noticed.iter().filter(|line| shown.insert(line.directive())) {
+        notes.push(format!("{name}: a fleet file does not settle {line}: {}", remedy(line)));
+    }
+    let users = source.users.plan(&Users::default(), SecretPolicy::Keep);
+    if users.iter().any(|user| !user.is_done()) {
+        notes.push(format!("{name}: the Sentinel's users are not in a fleet file: cfgserver import FILE imports them"));
+    }
+    Ok(groups)
 }
 
-fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> {
-    let places = std::iter::once(&wanted.primary).chain(&wanted.replicas);
-    let addresses = places.filter_map(|place| match place {
-        SentinelEndpoint::Ip(address) => Some(*address),
-        SentinelEndpoint::Named(..) => None,
-    });
-    if matches!(wanted.primary, SentinelEndpoint::Named(..)) {
-        return None;
+/// Returns a note on the groups of a sentinel.conf that are not in the fleet file, because they are known already.
+fn left_out(sentinel: &Fleet, imported: &Fleet) -> Option<String> {
+    let mut names = sentinel.groups.keys().filter(|name| !imported.groups.contains_key(*name));
+    let first = names.next()?;
+    let groups = match names.count() as u64 {
+        0 => format!("group {first} is"),
+        others => format!("{first} and {} are", text::count(others, "more group")),
+    };
+    Some(format!(
+        "{groups} left out: the name or an instance belongs to a group already. cfgserver export --format toml prints the \
+         groups of the cluster"
+    ))
+}
+
+fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Result<FleetGroup, String> {
+    let mut places = Vec::new();
+    for place in std::iter::once(&wanted.primary).chain(&wanted.replicas) {
+        let endpoint: Endpoint = place.to_string().parse().map_err(|_| format!("{place} is not a valid host name"))?;
+        places.push(endpoint);
     }
     let mut settings = vec![Setting::Quorum(wanted.quorum)];
     for (option, value) in &wanted.settings {
         let setting = match (row(option), value) {
+            (Some(row), _) if !may_be_in_file(row) => {
+                notes.push(format!(
+                    "group {}: a fleet file cannot have {option}: set it with cfgserver group set",
+                    wanted.name
+                ));
+                continue;
+            }
             (Some(row), ImportValue::Plain(text)) if row.default_value().to_string() == *text => continue,
             (Some(row), ImportValue::Plain(text)) => from_text(row, text).ok(),
             (_, ImportValue::RenamedCommands(names)) => {
@@ -226,5 +286,5 @@ fn group(wanted: &SentinelGroup, notes: &mut Vec<String>) -> Option<FleetGroup> 
             None => notes.push(format!("group {}: {option} was not imported: add it to the file", wanted.name)),
         }
     }
-    Some(FleetGroup { instances: addresses.collect(), own: settings.into(), ..FleetGroup::default() })
+    Ok(FleetGroup::new(places, settings.into()))
 }

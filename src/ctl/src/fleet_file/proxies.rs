@@ -276,15 +276,11 @@ impl<'a> Importer<'a> {
         let used: BTreeSet<GroupName> = servers.map(|server| server.group.clone()).collect();
         fleet.groups.retain(|name, _| used.contains(name));
         // Keep groups from a sentinel.conf even without a pool: clients may look them up by name.
-        let groups = fleet.groups.values();
+        let groups = fleet.groups.values().chain(self.known.cluster.groups.values());
         let known: BTreeSet<Address> = groups.flat_map(|group| group.instances.clone()).collect();
         for (name, group) in &self.known.sentinel.groups {
-            let in_cluster = |address| {
-                let mut groups = self.known.cluster.groups.values();
-                groups.any(|group| group.instances.contains(address))
-            };
             let is_known = self.known.cluster.groups.contains_key(name)
-                || group.instances.iter().any(|address| known.contains(address) || in_cluster(address));
+                || group.instances.iter().any(|address| known.contains(address));
             if !is_known {
                 fleet.groups.entry(name.clone()).or_insert_with(|| group.clone());
             }
