@@ -41,7 +41,7 @@ def play(name: str, folder: Path) -> bool:
 def main() -> int:
     if sys.argv[1] == "--list":
         for name, scene in SCENES.items():
-            print(f"{name:20} {scene.__doc__}")
+            print(f"{name:22} {scene.__doc__}")
         return 0
     folder = Path(sys.argv[1])
     os.umask(0o022)

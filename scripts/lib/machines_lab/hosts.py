@@ -9,10 +9,11 @@ import tempfile
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from .checks import PATIENCE_SECONDS, expect, wait_until
+from .page import PASSWORD
 
 SWITCH = "switch"
 IMAGE = Path("/run/image")
@@ -41,6 +42,7 @@ def prepare_namespaces(image: Path, packages: Path) -> None:
     IMAGE.mkdir()
     run("tar", "--extract", "--numeric-owner", "--file", image, "--directory", IMAGE)
     run("systemctl", "--quiet", f"--root={IMAGE}", "enable", "systemd-networkd")
+    run("systemctl", "--quiet", f"--root={IMAGE}", "disable", "redis-sentinel")
     run("systemctl", "--quiet", f"--root={IMAGE}", "mask", "console-getty", "apt-daily.timer", "apt-daily-upgrade.timer")
     run("dpkg-deb", "--extract", next(packages.glob("current/*.deb")), UNPACKED_PACKAGE)
 
@@ -111,6 +113,7 @@ class Machine(Host):
         self.number = number
         self.name = f"host-{number}"
         self.address = f"10.0.0.{number}"
+        self.dns_name = f"redis-{number}.example"
         self.disk = folder / self.name
         self._packages = packages
         self._port = f"ve-{self.name}"
@@ -218,6 +221,11 @@ def cut_power(machines: list[Machine]) -> None:
 class Lab:
     machines: list[Machine]
     workstation: Workstation
+    redis_password: str = PASSWORD
+    # The user and the password with which applications log in to the nodes, once they must.
+    node_login: tuple[str, ...] = ()
+    # The ports that clients reach with TLS, with the certificates in the workstation's home directory.
+    tls_ports: set[int] = field(default_factory=set)
 
     @property
     def first(self) -> Machine:

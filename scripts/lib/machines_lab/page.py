@@ -21,6 +21,11 @@ class Page:
         blocks = [textwrap.dedent(paragraph) + "\n" for paragraph in paragraphs if paragraph.startswith("    ")]
         return self._only(blocks, beginning)
 
+    def steps(self, heading: str) -> list[str]:
+        """Returns the blocks within the numbered steps of a section, in their order."""
+        section = self._only(self.text.split("\n## "), heading)
+        return [textwrap.dedent(paragraph) + "\n" for paragraph in section.split("\n\n") if paragraph.startswith(" " * 7)]
+
     def span(self, beginning: str) -> str:
         """Returns the code within a sentence that begins with this text."""
         return self._only(re.findall(r"`([^`\n]+)`", self.text), beginning)

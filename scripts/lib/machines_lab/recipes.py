@@ -1,7 +1,10 @@
 """The steps of the manual that several scenes share. Commands and files come from the pages; what those say in words is done here."""
 
+import re
+from collections.abc import Callable
+
 from .checks import expect
-from .group import primary, wait_until_healthy
+from .group import primary, replicas, wait_until_healthy
 from .hosts import Lab, Machine
 from .page import PASSWORD, Page
 
@@ -14,14 +17,18 @@ PREPARE_REDIS = Page("start/prepare-redis.md")
 ROTATING = Page("security/rotating-secrets.md")
 UPGRADING = Page("operations/upgrading.md")
 
+NODE_FILE = "/etc/cfgserver/node.toml"
+DROP_IN = PLAIN_HOSTS.span("/etc/systemd/")
+TLS_STEPS = Page("security/tls.md").steps("Enable TLS without downtime")
+
 
 def install_package(machines: list[Machine], release: str = "current") -> None:
     for machine in machines:
         machine.type(f"cd /srv/packages/{release}\n" + INSTALLATION.line("apt install"))
 
 
-def install_cluster_files(lab: Lab) -> None:
-    lab.first.type(CHECKLIST.block("cfgserver init"))
+def install_cluster_files(lab: Lab, init: str = CHECKLIST.block("cfgserver init")) -> None:
+    lab.first.type(init)
     for machine in lab.machines:
         for name in ("node.toml", "cluster.secret"):
             lab.first.copy_secret(f"cfgserver-cluster/{name}", machine, name)
@@ -31,6 +38,21 @@ def install_cluster_files(lab: Lab) -> None:
 def wait_for_nodes(lab: Lab) -> None:
     for machine in lab.machines:
         machine.wait_for("cfgserver status", "3 of 3 nodes")
+
+
+def restart_node(machine: Machine) -> None:
+    machine.type(UPGRADING.span("systemctl restart"))
+    machine.wait_for("cfgserver call INFO raft", "raft_ready:1")
+
+
+def configure_nodes(lab: Lab, lines: Callable[[Machine], str]) -> None:
+    """Sets options in the node.toml of each host, and restarts the nodes one by one."""
+    for machine in lab.machines:
+        text = lines(machine)
+        for name in re.findall(r"^([\w-]+) =", text, re.MULTILINE):
+            machine.type(f"sed -i '/^{name} =/d' {NODE_FILE}")
+        machine.type(f"cat >>{NODE_FILE}", text)
+        restart_node(machine)
 
 
 def start_nodes(lab: Lab, release: str = "current") -> None:
@@ -76,22 +98,41 @@ def switch_over(lab: Lab, page: Page = CHECKLIST) -> None:
     wait_until_healthy(lab)
     expect(primary(lab) is not old, "the switchover has not moved the primary")
     for machine in lab.machines:
-        readable = machine.attempt(f"runuser -u nobody -- grep -rls {PASSWORD} /etc/redis").output.strip()
+        readable = machine.attempt(f"runuser -u nobody -- grep -rls {lab.redis_password} /etc/redis").output.strip()
         expect(not readable, f"after the rewrite, every account on {machine.name} can read the password in {readable}")
+
+
+def install_drop_in(lab: Lab, machine: Machine) -> None:
+    """Restarts Redis under `cfgserver run`, which uses TLS if the other clients of the nodes do."""
+    options = f"--name {machine.address}"
+    if 26379 in lab.tls_ports:
+        machine.type("install -m 640 -g redis ca.crt client.crt client.key /etc/redis/")
+        options += " " + TLS_STEPS[3].strip()
+    machine.type(PLAIN_HOSTS.line("mkdir"))
+    machine.type(f"cat >{DROP_IN}", PLAIN_HOSTS.block("[Unit]").replace("--name 10.0.0.1", options))
+    lab.first.copy_secret("run.password", machine, "run.password")
+    machine.type(PLAIN_HOSTS.block("install "))
 
 
 def move_under_run(lab: Lab) -> None:
     lab.first.type(PLAIN_HOSTS.block("cfgserver user add"))
     old = primary(lab)
-    replicas = [machine for machine in lab.machines if machine is not old]
-    for machine in [*replicas, old]:
+    for machine in [*replicas(lab), old]:
         if machine is old:
             lab.first.type(PLAIN_HOSTS.span("cfgserver switchover"))
-        drop_in = PLAIN_HOSTS.block("[Unit]").replace("--name 10.0.0.1", f"--name {machine.address}")
-        machine.write(PLAIN_HOSTS.span("/etc/systemd/"), drop_in)
-        lab.first.copy_secret("run.password", machine, "run.password")
-        machine.type(PLAIN_HOSTS.block("install "))
+        install_drop_in(lab, machine)
         wait_until_healthy(lab)
+
+
+def reboot_by_playbook(lab: Lab) -> None:
+    tasks = ANSIBLE.tasks("Rolling reboot")
+    expect({module for module, _ in tasks} == {"command", "reboot"}, f"the playbook has other tasks: {tasks}")
+    for machine in lab.machines:
+        for module, argument in tasks:
+            if module == "reboot":
+                machine.reboot()
+            else:
+                lab.workstation.type(argument.replace("{{ address }}", machine.address).replace("{{ change }}", "new kernel"))
 
 
 def health_checks() -> str:

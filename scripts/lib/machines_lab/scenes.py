@@ -4,12 +4,12 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import recipes
+from . import migration, operating_pages, recipes
 from .checks import expect, wait_until
 from .group import REDIS_CLI, ask_redis, expect_recovery, primary, store, wait_until_healthy
 from .hosts import Lab, Machine, boot, cut_power
 from .page import PASSWORD
-from .recipes import ANSIBLE, CHECKLIST, HAPROXY, PLAIN_HOSTS, PREPARE_REDIS, ROTATING, UPGRADING
+from .recipes import CHECKLIST, HAPROXY, PLAIN_HOSTS, PREPARE_REDIS, ROTATING, UPGRADING
 from .writer import no_write_lost
 
 # How long after network-online.target a late address comes. Longer than the window of systemd's start limit.
@@ -109,15 +109,8 @@ def scene_rolling_reboot(lab: Lab) -> None:
     """The tasks of the Ansible playbook reboot every host, without a failover or a lost write."""
     start_group(lab)
     recipes.install_client_file(lab)
-    tasks = ANSIBLE.tasks("Rolling reboot")
-    expect({module for module, _ in tasks} == {"command", "reboot"}, f"the playbook has other tasks: {tasks}")
     with lab.workstation.haproxy(recipes.health_checks()), no_write_lost():
-        for machine in lab.machines:
-            for module, argument in tasks:
-                if module == "reboot":
-                    machine.reboot()
-                else:
-                    lab.workstation.type(argument.replace("{{ address }}", machine.address).replace("{{ change }}", "new kernel"))
+        recipes.reboot_by_playbook(lab)
     wait_until_healthy(lab)
     expect_no_failover(lab)
 
@@ -388,3 +381,20 @@ def scene_template(lab: Lab) -> None:
         list(pool.map(recipes.install_redis_conf, lab.machines))
     expect_recovery(lab, "all-at-once")
     expect_templates()
+
+
+def scene_migration(lab: Lab) -> None:
+    """Three Sentinels with TLS, host names and a floating address are replaced. No client fails, and no port is edited."""
+    migration.migrate_with_everything(lab)
+
+
+def scene_pages(lab: Lab) -> None:
+    """The checklist, and then every operating page on that cluster, in the order of a seed."""
+    start_group(lab)
+    operating_pages.type_all(lab)
+
+
+def scene_pages_after_migration(lab: Lab) -> None:
+    """The same pages, on a cluster that has replaced three Sentinels."""
+    migration.migrate_plain(lab)
+    operating_pages.type_all(lab)
