@@ -189,7 +189,7 @@ pub fn manage_refusal(before: &State, after: &State, nodes: &BTreeMap<NodeId, No
         let mut is_refused = false;
         for line in &observed.noticed_lines {
             if let Some(blocker) = facts.blocker(line).or_else(|| missing_script(group, line)) {
-                blockers.entry(line.directive()).or_insert_with(|| format!("{line}: {blocker}."));
+                blockers.entry(line.directive()).or_insert_with(|| format!("! {line}: {blocker}"));
                 is_refused = true;
             }
         }

@@ -89,7 +89,7 @@ impl ConsensusCore {
         let mut after = State::clone(&before);
         cfgserver_state::apply(&mut after, entry);
         let refusal = migration::manage_refusal(&before, &after, &self.node_options());
-        if refusal.is_empty() { Ok(()) } else { Err(WriteError::Refused(refusal.join(" "))) }
+        if refusal.is_empty() { Ok(()) } else { Err(WriteError::Refused(refusal.join(" | "))) }
     }
 
     /// Raises the cluster's feature level if the command needs it and every node supports it. Above
