@@ -12,6 +12,7 @@ from .page import PASSWORD, Page
 from .recipes import INSTALLATION, configure_nodes
 
 MIGRATING = Page("start/migrating-from-sentinel.md")
+ENABLE_FAILOVER = MIGRATING.line("cfgserver import --mode manage --apply")
 
 SCRIPT = "/usr/local/bin/move-address"
 MOVE_ADDRESS = f"""#!/bin/sh
@@ -67,12 +68,12 @@ def replace_sentinels(lab: Lab) -> None:
     """Types the page from its import on."""
     lab.first.type(MIGRATING.block("cfgserver import /etc/redis/sentinel.conf"))
     wait_until_healthy(lab)
-    expect(lab.first.attempt(MIGRATING.block("cfgserver import --mode manage")).code != 0, "failover is enabled beside Sentinels")
+    expect(lab.first.attempt(ENABLE_FAILOVER).code != 0, "failover is enabled beside Sentinels")
     for machine in lab.machines:
         expect(not has_node_on_sentinel_port(lab, machine), f"the node has taken the port of the Sentinel on {machine.name}")
         machine.type(MIGRATING.line("systemctl disable --now redis-sentinel"))
         wait_until(f"the node on {machine.name} has Sentinel's port", lambda: has_node_on_sentinel_port(lab, machine))  # noqa: B023
-    lab.first.type(MIGRATING.block("cfgserver import --mode manage"))
+    lab.first.type(ENABLE_FAILOVER)
     lab.first.type(MIGRATING.line("cfgserver group set").replace("orders-1", "orders"))
     wait_until_healthy(lab)
 
