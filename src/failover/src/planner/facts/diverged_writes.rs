@@ -170,6 +170,12 @@ pub fn surplus_report(
     })
 }
 
+/// Whether a replica's history began in the one that the primary had in this `INFO`. The primary may have begun it itself since then, as
+/// it does when its start fence is saved.
+pub(crate) fn continues_history_of(own: &InstanceInfo, primary: &InstanceInfo) -> bool {
+    own.fork_position().zip(primary.position()).is_some_and(|(fork, present)| fork.replid == present.replid)
+}
+
 /// Whether the group's last report covers a replica's surplus of `bytes`. `switch` has left them behind; otherwise `last` is taken to have.
 fn is_covered(group: &Group, switch: Option<Revision>, last: Option<Revision>, bytes: Option<u64>) -> bool {
     let Some(known) = &group.lost else {

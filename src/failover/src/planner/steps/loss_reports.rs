@@ -4,7 +4,7 @@
 use cfgserver_model::{Address, Failover, FailoverAbortReason, LostWrites, Member, Role, RunId, WriteLoss};
 use cfgserver_state::Command;
 
-use crate::planner::facts::diverged_writes::surplus_report;
+use crate::planner::facts::diverged_writes::{continues_history_of, surplus_report};
 use crate::planner::facts::losses::{Shortfall, SourceLacks, shortfall, source_lacks, switch_with_lost_writes};
 use crate::planner::facts::member::MemberFacts;
 use crate::planner::steps::plan_builder::PlanBuilder;
@@ -20,11 +20,15 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     let members = || group.replicas().filter(|(_, member)| member.quarantine.is_none());
     let report = members().find_map(|(address, _)| {
-        let (info, _) =
+        let (info, read_at) =
             builder.info(*address).filter(|(info, _)| info.role == Role::Replica && !info.primary_link_up)?;
-        let (primary, _) = builder
+        let (primary, primary_read_at) = builder
             .info(group.primary)
             .filter(|(primary, _)| primary.role == Role::Primary && builder.state.suspect_primary.is_none())?;
+        // The link also breaks when the primary dies, and then its last INFO may be out of date.
+        if primary_read_at < read_at && continues_history_of(&info, &primary) {
+            return None;
+        }
         let lost = surplus_report(group, (*address, &info), None, Some(&primary), builder.input.times.wall)?;
         let is_proven = matches!(lost.loss, WriteLoss::Unknown { bytes_max: Some(_), .. });
         // During a pause, an operator may have restored a backup on purpose.

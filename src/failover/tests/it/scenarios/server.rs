@@ -464,6 +464,7 @@ pub(super) fn replicate(servers: &mut BTreeMap<Address, Server>, now: u64) {
         }
         if server.link_up {
             server.lineage = primary.lineage.clone();
+            server.second_offset = primary.second_offset;
             if server.offset != primary.offset {
                 server.evicted_keys += primary.keys.saturating_sub(server.keys_max);
             }
