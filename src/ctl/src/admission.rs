@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use cfgserver_api::commands::check_setting;
 use cfgserver_client::ask::{NodeClient, request};
 use cfgserver_client::login::ClusterClient;
-use cfgserver_maintenance::fleet::FleetPlan;
+use cfgserver_client::replies::Info;
+use cfgserver_maintenance::fleet::{FleetPlan, NewInstances};
 use cfgserver_model::{Endpoint, GroupName, HostPort, Setting};
 use cfgserver_protocol::{Fleet, FleetGroup, FleetRequest};
 use cfgserver_state::sentinel::errors::ErrorReplyKind;
@@ -14,7 +15,7 @@ use futures_util::future::join_all;
 
 use crate::changes::{CommandRefused, is_own, resolve_host};
 use crate::fleet_file::FleetRequests;
-use crate::manage::node;
+use crate::manage::{node, query};
 
 /// More lookups would time out while they wait for the resolver.
 const RESOLVED_AT_ONCE: usize = 8;
@@ -66,8 +67,16 @@ pub(crate) async fn ask(nodes: &ClusterClient, mut candidates: Vec<Candidate>) -
     // During an upgrade, the plain plan of an older leader still names the Sentinels.
     request.admission = false;
     let plain = node.send("PLAN", &request).await?.unwrap_or_default();
-    let plan =
-        FleetPlan { sentinels: plain.sentinels, unseen_sentinels: plain.unseen_sentinels, ..FleetPlan::default() };
+    // The addresses can be judged without the instances.
+    let info = query(nodes, &["INFO", "raft"]).await?;
+    let has_remote_peer = Info::parse(&info)?.get("raft_several_hosts") == Some("1");
+    let refused = NewInstances { has_remote_peer, ..NewInstances::default() }.refuse_all(&request.fleet.groups);
+    let plan = FleetPlan {
+        refused,
+        sentinels: plain.sentinels,
+        unseen_sentinels: plain.unseen_sentinels,
+        ..FleetPlan::default()
+    };
     Ok(Verdict { plan, unchecked: Some(format!("The instances were not checked in advance, because {why}.")) })
 }
 

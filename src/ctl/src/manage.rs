@@ -48,7 +48,7 @@ fn refused(why: impl AsRef<str>) -> anyhow::Error {
     CommandRefused(why.as_ref().to_owned()).into()
 }
 
-async fn query(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
+pub(crate) async fn query(nodes: &ClusterClient, words: &[&str]) -> anyhow::Result<Reply> {
     nodes.query(words).await?.map_err(refused)
 }
 

@@ -86,10 +86,13 @@ impl ImportPlan {
             }
             let was_managed = standing.is_some_and(is_managed);
             let is_managed = options.mode.map_or(was_managed, |mode| mode == GroupMode::Manage);
-            if is_managed && !was_managed && facts.is_some() && !blocking.is_empty() {
+            // Without a record, nothing would refuse mode `manage` later.
+            let is_last_check = is_managed || !self.lines.is_recorded;
+            if is_last_check && !was_managed && facts.is_some() && !blocking.is_empty() {
                 let names: Vec<&str> = blocking.into_iter().collect();
-                group.change =
-                    ImportChange::Refused(format!("mode manage needs {} settled or waived", names.join(", ")));
+                let subject =
+                    if is_managed { "mode manage" } else { "an import during the rollback period of an upgrade" };
+                group.change = ImportChange::Refused(format!("{subject} needs {} settled or waived", names.join(", ")));
                 continue;
             }
             let is_new = group.change.new_group().is_some();
@@ -113,6 +116,9 @@ impl ImportPlan {
         let in_source: BTreeMap<_, _> = source.groups.iter().map(|group| (group.name.as_str(), group)).collect();
         let planned_users: BTreeSet<&str> = self.users.iter().map(|user| user.name.as_str()).collect();
         let mut of_all = source.noticed_lines.clone();
+        // A running Sentinel lists its users without their passwords, also those that its file has brought.
+        let has_user = |name: &String| migration.is_some_and(|migration| migration.cluster.users.contains(name));
+        of_all.retain(|line| !matches!(line, NoticedLine::MissingUser(name) if has_user(name)));
         of_all.extend(self.users.iter().filter_map(UserPlan::noticed_line));
         let mut wanted = BTreeMap::new();
         for group in self.groups.iter().filter(|group| !matches!(group.change, ImportChange::Refused(_))) {

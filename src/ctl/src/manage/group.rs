@@ -200,10 +200,13 @@ impl Assignments {
         self.0.iter().flat_map(|one| [one.0.as_str()].into_iter().chain(Self::values(one)))
     }
 
-    /// Returns the names and values of the settings with which the nodes log in.
+    /// Returns the names and values of the settings with which the nodes log in, and with them the mode, which their check depends on.
     fn login(&self) -> Vec<&str> {
         let names = [&AUTH_USER, &AUTH_PASS, &OTHER_AUTH_PASS].map(|row| row.name);
-        let login = self.0.iter().filter(|(name, _)| names.contains(&name.as_str()));
+        if !names.iter().any(|name| self.has(name)) {
+            return Vec::new();
+        }
+        let login = self.0.iter().filter(|(name, _)| names.contains(&name.as_str()) || name == MODE.name);
         login.flat_map(|(name, value)| [name.as_str(), value]).collect()
     }
 

@@ -66,6 +66,14 @@ impl InstanceSurvey {
     }
 }
 
+fn refusal(group: &GroupName, lines: Vec<String>) -> Option<FleetRefusal> {
+    if lines.is_empty() {
+        return None;
+    }
+    let place = vec!["groups".to_owned(), group.to_string()];
+    Some(FleetRefusal { code: RefusalCode::CannotJoin, place, lines, option: String::new() })
+}
+
 impl NewInstances {
     fn survey(&self, address: Address) -> Option<&InstanceSurvey> {
         self.surveys.get(&address)?.as_ref().ok()
@@ -87,6 +95,11 @@ impl NewInstances {
         let surveys = given.iter().filter_map(|address| self.survey(*address));
         let replicas = surveys.flat_map(|survey| &survey.info.replicas).map(|line| line.address);
         replicas.chain(given.iter().copied()).collect()
+    }
+
+    /// Returns the refusals of the new groups that their addresses and the surveys give.
+    pub fn refuse_all(&self, groups: &BTreeMap<GroupName, FleetGroup>) -> Vec<FleetRefusal> {
+        groups.iter().filter_map(|(name, wanted)| refusal(name, self.refusals(wanted))).collect()
     }
 
     /// Returns the reasons against a new group, each with an instance as its subject.
@@ -248,9 +261,8 @@ pub fn admit(
     for (name, wanted) in &request.fleet.groups {
         let mut lines = found.refusals(wanted);
         lines.extend(rejected.get(name).map(ToString::to_string));
-        if !lines.is_empty() {
-            let place = vec!["groups".to_owned(), name.to_string()];
-            plan.refused.push(FleetRefusal { code: RefusalCode::CannotJoin, place, lines, option: String::new() });
+        if let Some(refusal) = refusal(name, lines) {
+            plan.refused.push(refusal);
             continue;
         }
         for place in wanted.endpoints().iter().filter(|place| place.address.is_unresolved()) {

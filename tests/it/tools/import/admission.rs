@@ -90,3 +90,22 @@ fn a_dry_run_of_replica_add_refuses_what_replica_add_refuses() {
     assert!(!run(&node, &["maintenance"]).1.contains("orders"));
     assert_eq!(filled.call(&["GET", "key"]).text(), "value");
 }
+
+#[test]
+fn a_sentinel_is_found_when_a_rejected_login_is_corrected() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start(&lab, "orders", 0);
+    let primary = &group.members[0];
+    primary.set_password("hush");
+    let lines = format!("sentinel monitor orders 127.0.0.1 {} 1\nsentinel auth-pass orders hush", primary.port);
+    let _sentinel = Sentinel::start(&lab, &lines);
+    wait_until("the Sentinel watches the primary", SOON, || {
+        primary.client().unwrap().call(&["CLIENT", "LIST"]).text().contains("-pubsub")
+    });
+    let (address, file) = (primary.address().to_string(), lab.secret("redis", "hush"));
+    expect(&node, &["group", "add", "orders", &address], 2, "--auth-pass-file");
+    expect(&node, &["group", "add", "orders", &address, "--auth-pass-file", &file], 1, "mode=observe");
+    expect(&node, &["group", "set", "orders", "--auth-pass-file", &file], 1, "mode=observe");
+    expect(&node, &["group", "set", "orders", "--auth-pass-file", &file, "mode=observe"], 0, "");
+}

@@ -81,18 +81,15 @@ fn names_are_announced_unless_the_cluster_has_other_clients() {
 }
 
 #[test]
-fn a_cluster_in_an_upgrade_records_nothing_and_a_managed_group_is_not_judged_again() {
+fn a_cluster_in_an_upgrade_takes_no_unsettled_line_and_a_managed_group_is_not_judged_again() {
     let lines = "sentinel client-reconfig-script a /bin/move";
     let upgrading = Migration { can_record: false, ..with_nodes(NodeOptions::default()) };
-    for migration in [None, Some(&upgrading)] {
-        let plan = plan(lines, &empty(3), migration, &ImportOptions::default());
-        assert_eq!(plan.groups[0].requests().len(), 1);
-        assert!(
-            plan.to_text().contains("run-scripts") && plan.to_text().contains("cannot record"),
-            "{}",
-            plan.to_text()
-        );
-    }
+    let unchecked = plan(lines, &empty(3), None, &ImportOptions::default());
+    assert_eq!(unchecked.groups[0].requests().len(), 1);
+    assert!(unchecked.to_text().contains("run-scripts") && unchecked.to_text().contains("cannot record"));
+    let refused = plan(lines, &empty(3), Some(&upgrading), &ImportOptions::default());
+    assert!(refused.groups[0].requests().is_empty());
+    assert!(refused.to_text().contains("run-scripts") && refused.to_text().contains("rollback period"));
     let migration = with_nodes(NodeOptions { scripts: ScriptPolicy::WhenLeading, ..NodeOptions::default() });
     let managed = having("a", "10.0.0.1:6379", &[]);
     assert!(plan(lines, &managed, Some(&migration), &in_mode(GroupMode::Manage)).is_done());

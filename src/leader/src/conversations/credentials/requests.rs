@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_maintenance::credentials::{CredentialOwner, DeliveryStage};
+use cfgserver_maintenance::fleet::{ObservedSentinels, describe_sentinels};
 use cfgserver_model::access::PasswordHash;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::text::{count, shell};
 use cfgserver_model::{
-    Address, DurationMs, GroupName, InstanceConnectInfo, InstanceInfo, InstanceUsers, ManagedUser, RequestedBy,
-    Setting, Term, user_or_default,
+    Address, DurationMs, GroupMode, GroupName, InstanceConnectInfo, InstanceInfo, InstanceUsers, ManagedUser,
+    RequestedBy, Setting, Term, user_or_default,
 };
 use cfgserver_protocol::{
     NewPassword, PasswordAction, PasswordOrigin, PasswordReport, PasswordRequest, WriteError, WriteReply,
@@ -167,8 +168,28 @@ async fn check_login(
         changed.filter(|changed| changed.config.connection_params() != owner.config.connection_params())
     {
         try_login(context, owner, &changed.config).await.refusal.map_or(Ok(()), Err)?;
+        check_first_login(context, &changed).await?;
     }
     Ok(BTreeMap::new())
+}
+
+/// Refuses to manage a group beside Sentinels that its admission could not see, because the instances rejected the login.
+async fn check_first_login(context: &dyn LeaderContext, owner: &CredentialOwner) -> Result<(), String> {
+    let Some(group) = owner.group() else { return Ok(()) };
+    let was_read = group.members.values().any(|member| member.run_id.is_some());
+    if was_read || group.config.mode == GroupMode::Observe {
+        return Ok(());
+    }
+    let login = InstanceConnectInfo::new(group.primary, &owner.config);
+    let Ok(ObservedSentinels::From(hosts)) = context.links().sentinels(login, QUERY_TIMEOUT).await else {
+        return Ok(());
+    };
+    Err(format!(
+        "{}, which the nodes could not see without this login. To only observe the group until every Sentinel has stopped, run this \
+         first: cfgserver group set {} mode=observe",
+        describe_sentinels(&BTreeMap::from([(owner.name.clone(), hosts)])),
+        shell::operand(&owner.name)
+    ))
 }
 
 /// Returns the named users that have an old password, or the only one if none is named.
