@@ -37,6 +37,7 @@ mod sentinels;
 mod settings;
 mod splits;
 
+pub(crate) use admission::LOOPBACK;
 pub use admission::{InstanceSurvey, NewInstances, admit, state_with_candidates};
 pub use cancelled::discard_options;
 pub use compare::{ValueVerdict, compare};

@@ -45,6 +45,11 @@ pub fn print_groups(from: &RemoteServer, with_users: bool) -> anyhow::Result<u8>
     block_on(async {
         let mut node = NodeClient::connect_only(&from.login, &from.address).await?;
         let mut text = export(&node.look().await?);
+        // Clients that check the names in certificates depend on this setting.
+        let announced = node.query_optional(&["SENTINEL", "CONFIG", "GET", "announce-hostnames"], CALL_TIMEOUT).await?;
+        if announced.is_ok_and(|reply| reply.value("announce-hostnames").and_then(RedisReply::as_text) == Some("yes")) {
+            text += "\nsentinel announce-hostnames yes\n";
+        }
         if with_users {
             text += &export_users(&node.users().await?);
         }

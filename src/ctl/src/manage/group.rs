@@ -276,6 +276,13 @@ pub(super) async fn has_member(
     Ok(replicas.iter().chain([primary]).any(|entry| is_at(entry, place)))
 }
 
+/// Returns how many replicas of a group have this port.
+pub(super) async fn replicas_on_port(nodes: &ClusterClient, name: &str, port: u16) -> anyhow::Result<usize> {
+    let replicas = query(nodes, &["SENTINEL", "REPLICAS", name]).await?;
+    let has_port = |entry: &&Reply| Fields::parse(entry).is_ok_and(|fields| fields.number("port") == Some(port.into()));
+    Ok(replies::list(&replicas, "the replicas are not a list")?.iter().filter(has_port).count())
+}
+
 pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> anyhow::Result<u8> {
     let (change, name, primary) = (options.change.begin(operator, nodes), options.name.as_str(), &options.primary);
     run_command(nodes, async {

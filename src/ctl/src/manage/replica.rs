@@ -88,11 +88,12 @@ pub fn add(options: &AddOptions, operator: &Operator, nodes: &ClusterClient) -> 
         if change.is_dry_run() {
             check(nodes, &words).await?;
         }
+        let before = group::replicas_on_port(nodes, name, instance.port).await?;
         change.send(&words).await?;
         if status.is_ok_and(|status| status.hides_users) {
             change.tell(&format!("Warning: {}", unread_users_warning(name)));
         }
-        finish(change, &options.member, true).await
+        finish(change, &options.member, Wish::Join { before }).await
     })
 }
 
@@ -121,7 +122,7 @@ pub fn remove(options: &RemoveOptions, operator: &Operator, nodes: &ClusterClien
             return Err(refused(format!("{instance} is not an instance of {name}")));
         }
         change.send(&["CFG", "REPLICA", "REMOVE", name, &instance.to_string()]).await?;
-        finish(change, &options.member, false).await
+        finish(change, &options.member, Wish::Leave).await
     })
 }
 
@@ -133,8 +134,30 @@ pub fn forget(options: &ForgetOptions, operator: &Operator, nodes: &ClusterClien
     })
 }
 
+enum Wish {
+    /// `before` is the number of replicas that had the instance's port.
+    Join {
+        before: usize,
+    },
+    Leave,
+}
+
+impl Wish {
+    async fn is_fulfilled(&self, nodes: &ClusterClient, options: &MemberOptions) -> anyhow::Result<bool> {
+        let MemberOptions { name, instance, .. } = options;
+        let primary = group::existing(nodes, name).await?;
+        let is_listed = group::has_member(nodes, (name, &primary), instance).await?;
+        Ok(match self {
+            // An instance with two addresses may be listed at the one from which it connects to the primary.
+            Self::Join { before } => is_listed || group::replicas_on_port(nodes, name, instance.port).await? > *before,
+            Self::Leave => !is_listed,
+        })
+    }
+}
+
 /// Waits for the change, and reports it.
-async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> anyhow::Result<u8> {
+async fn finish(change: Change<'_>, options: &MemberOptions, wish: Wish) -> anyhow::Result<u8> {
+    let joins = matches!(wish, Wish::Join { .. });
     let (verbs, what) = match joins {
         true => (["Added", "add"], format!("{} to {}", options.instance, options.name)),
         false => (["Removed", "remove"], format!("{} from {}", options.instance, options.name)),
@@ -143,11 +166,8 @@ async fn finish(change: Change<'_>, options: &MemberOptions, joins: bool) -> any
         || !options.no_wait
             && follow(change, &options.name).await?
             && (joins || wait_until_given_up(change, &options.name).await?);
-    if is_done && !change.is_dry_run() {
-        let primary = group::existing(change.nodes, &options.name).await?;
-        if group::has_member(change.nodes, (&options.name, &primary), &options.instance).await? != joins {
-            anyhow::bail!("the change was cancelled. By whom: cfgserver history {}", shell::operand(&options.name));
-        }
+    if is_done && !change.is_dry_run() && !wish.is_fulfilled(change.nodes, options).await? {
+        anyhow::bail!("the change was cancelled. By whom: cfgserver history {}", shell::operand(&options.name));
     }
     let document = json!({ "group": options.name, "instance": options.instance.to_string(), "pending": !is_done });
     if is_done {

@@ -106,6 +106,9 @@ async fn located(
         let found = host_names::locate(context, state, Some(group), host, port).await;
         request.address = found.unwrap_or(request.address);
     }
+    if request.wish == MembershipAction::Leave {
+        request.address = group.canonical_address(request.address);
+    }
     let (address, host) = (request.address, request.host.clone());
     let place = Endpoint { address, host };
     match request.wish {
@@ -132,6 +135,7 @@ impl JoinQueryResults {
     pub(super) fn data_of(&self, context: &dyn LeaderContext, group: &Group) -> JoinRequirements {
         JoinRequirements {
             access: self.primaries.get(&group.id).cloned(),
+            has_remote_peer: context.has_remote_peer(),
             ..JoinRequirements::of(context.seen(group.id).get(&group.primary))
         }
     }

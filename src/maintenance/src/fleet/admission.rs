@@ -8,12 +8,13 @@ use std::fmt::Display;
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_failover::successors;
 use cfgserver_model::replies::{ConnectionRefusal, QueryError, setting_value};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, Endpoint, Group, GroupName, InstanceInfo, InstanceSetup, InstanceSetups, InstanceUsers, Member,
+    Address, Endpoint, Group, GroupId, GroupName, InstanceInfo, InstanceSetup, InstanceSetups, InstanceUsers, Member,
     RedisCluster, SetupFault, Sighting, means_own_host,
 };
 use cfgserver_protocol::{FleetGroup, FleetRequest};
@@ -21,7 +22,7 @@ use cfgserver_state::{Command, CommandOutcome, Entry, LEVEL, Rejection, State, a
 
 use super::{FleetPlan, FleetRefusal, ObservedSentinels, RefusalCode, sentinels};
 
-const LOOPBACK: &str = "is a loopback address, but the nodes are on several hosts, and each would look for the instance on its \
+pub(crate) const LOOPBACK: &str = "is a loopback address, but the nodes are on several hosts, and each would look for the instance on its \
     own. Give an address that all nodes, replicas and clients reach";
 const ACTIVE_REPLICA: &str = "runs with KeyDB's active-replica, whose replication a switchover would break while both instances \
     take writes. Set \"active-replica no\" in its configuration file, and restart it";
@@ -119,6 +120,17 @@ impl NewInstances {
             }
         }
         reasons
+    }
+
+    /// Returns a reason for each given instance that another group knows at a second address.
+    pub(super) fn duplicates(&self, state: &State, wanted: &FleetGroup) -> Vec<String> {
+        let duplicate = |address: &Address| {
+            // A group that has this very address is refused for that. No group has the greatest id.
+            let owner = state.group_at(*address).map_or(GroupId(u64::MAX), |group| group.id);
+            let other = FleetLookup::run_id(state, owner, &self.survey(*address)?.info.run_id)?;
+            Some(format!("{address} is an instance of group {other} under a different address"))
+        };
+        wanted.instances.iter().filter_map(duplicate).collect()
     }
 
     /// Adds the warnings about a new group. `after` is the state that has the group.
@@ -260,6 +272,7 @@ pub fn admit(
     let mut admitted = Vec::new();
     for (name, wanted) in &request.fleet.groups {
         let mut lines = found.refusals(wanted);
+        lines.extend(found.duplicates(after, wanted));
         lines.extend(rejected.get(name).map(ToString::to_string));
         if let Some(refusal) = refusal(name, lines) {
             plan.refused.push(refusal);

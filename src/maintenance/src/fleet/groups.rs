@@ -97,6 +97,7 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     });
     let mut blockers: Vec<String> = taken.collect();
     blockers.extend(draft.input.admission.refusals(wanted));
+    blockers.extend(draft.input.admission.duplicates(draft.state, wanted));
     let queried = wanted.instances.iter().filter(|_| blockers.is_empty());
     let errors = Vec::from_iter(queried.filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()));
     let asks_for_password = errors.iter().any(|error| error.lacks_password);

@@ -203,7 +203,10 @@ pub(super) fn warn(draft: &mut FleetPlanDraft<'_>, after: &State) {
         if draft.request.beside_sentinels {
             draft.plan.mind.push(line);
         } else {
-            let lines = vec![line, format!("To run both anyway: {BESIDE_SENTINELS}")];
+            let lines = vec![
+                line,
+                format!("Until then, give the group mode = \"observe\". To run both anyway: {BESIDE_SENTINELS}"),
+            ];
             draft.refuse_without(BESIDE_SENTINELS, RefusalCode::Watched, &[], lines);
         }
     }

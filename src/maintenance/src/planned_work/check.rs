@@ -125,6 +125,19 @@ impl DrainCheck<'_> {
         self.found.entry(kind).or_default().push((what.to_string(), why.to_string()));
     }
 
+    /// Returns the hosts of the members that have a second address at `host`.
+    fn first_addresses(&self, host: IpAddr) -> BTreeSet<IpAddr> {
+        let groups = self.state.groups_on(host).into_iter().filter_map(|id| self.state.group(id));
+        let aliases = groups.flat_map(|group| &group.other_addresses);
+        aliases.filter(|(alias, _)| alias.ip == host).map(|(_, member)| member.ip).collect()
+    }
+
+    /// Whether a host has a member that the drain would not cover.
+    fn leaves_instances_on(&self, host: IpAddr) -> bool {
+        let mut groups = self.state.groups_on(host).into_iter().filter_map(|id| self.state.group(id));
+        groups.any(|group| group.members.keys().any(|member| member.ip == host && !self.takes_away(group, *member)))
+    }
+
     /// Runs the checks that concern the whole cluster instead of one group.
     fn cluster(&mut self, seen: &dyn FleetObservations) {
         if !seen.has_majority() {
@@ -146,6 +159,11 @@ impl DrainCheck<'_> {
                 self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
             if self.state.groups_on(*host).is_empty() && nodes.is_empty() && !has_shards {
                 self.note(DrainBlockerKind::UnknownHost, host, "no instance and no node runs there");
+            }
+            for first in self.first_addresses(*host) {
+                if self.leaves_instances_on(first) {
+                    self.note(DrainBlockerKind::SecondAddress, host, format!("is a second address of {first}"));
+                }
             }
         }
     }

@@ -74,6 +74,8 @@ pub enum DrainBlockerKind {
     PlannedWork,
     /// No known instance or node runs on the host.
     UnknownHost,
+    /// The host is named by a second address, at which not all of its instances are known.
+    SecondAddress,
     /// The nodes of cfgserver would lose their majority.
     Majority,
     /// A Redis Cluster would lose the majority of its primaries.
@@ -112,6 +114,7 @@ impl DrainBlockerKind {
             Self::FullCopies => request.full_copies,
             Self::PlannedWork
             | Self::UnknownHost
+            | Self::SecondAddress
             | Self::Majority
             | Self::MinReplicas
             | Self::FailedSnapshot
@@ -154,6 +157,9 @@ impl DrainPlan {
         let why = match obstacle.kind {
             DrainBlockerKind::PlannedWork => obstacle.rows.iter().map(|(_, why)| why.as_str()).collect(),
             DrainBlockerKind::UnknownHost => "unknown host.".to_owned(),
+            DrainBlockerKind::SecondAddress => {
+                "some of the host's instances are known only at another address.".to_owned()
+            }
             DrainBlockerKind::Majority => "the cfgserver nodes would lose their majority.".to_owned(),
             DrainBlockerKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
             DrainBlockerKind::NoReplica if (self.primaries, number) == (1, 1) => {
@@ -198,6 +204,7 @@ impl DrainPlan {
                     "To move only the {others} that can be moved: --partly. The host must not be rebooted in that case."
                 ));
             }
+            DrainBlockerKind::SecondAddress => "Name the host by that address, or by both.",
             DrainBlockerKind::MinReplicas => "Lower min-replicas-to-write on these instances first.",
             DrainBlockerKind::FailedSnapshot => {
                 "Free some disk space, then run BGSAVE on these instances. Or: CONFIG SET stop-writes-on-bgsave-error no"

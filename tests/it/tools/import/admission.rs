@@ -109,3 +109,19 @@ fn a_sentinel_is_found_when_a_rejected_login_is_corrected() {
     expect(&node, &["group", "set", "orders", "--auth-pass-file", &file], 1, "mode=observe");
     expect(&node, &["group", "set", "orders", "--auth-pass-file", &file, "mode=observe"], 0, "");
 }
+
+#[test]
+fn an_instance_is_the_same_at_its_second_address() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let [primary, replica] = [(); 2].map(|()| Redis::start(&lab, &["bind 127.0.0.1 127.0.0.2"]));
+    expect(&node, &["group", "add", "orders", &primary.address().to_string()], 0, "");
+    node.wait_in_sync("orders", 0);
+    let [of_primary, of_replica] = [&primary, &replica].map(|redis| format!("127.0.0.2:{}", redis.port));
+    expect(&node, &["group", "add", "twin", &of_primary], 1, "an instance of group orders under a different address");
+
+    expect(&node, &["maintenance", "resume"], 0, "");
+    expect(&node, &["replica", "add", "orders", &of_replica], 0, "Added");
+    node.wait_in_sync("orders", 1);
+    expect(&node, &["drain", "127.0.0.2", "--dry-run"], 1, "is a second address of 127.0.0.1");
+}

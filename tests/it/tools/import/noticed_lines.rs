@@ -124,6 +124,8 @@ fn a_running_sentinel_passes_on_its_host_names_and_reveals_its_users() {
     let printed = said(&import(node.port, &["--from", &format!("127.0.0.1:{}", sentinel.port), "--apply"]));
     assert!(printed.contains("! user app (1 group)"), "{printed}");
     assert_eq!(node.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "a"]).items()[0].text(), "localhost");
+    let (_, exported) = node.run(&["export"]);
+    assert!(exported.lines().any(|line| line == "sentinel announce-hostnames yes"), "{exported}");
 }
 
 #[test]

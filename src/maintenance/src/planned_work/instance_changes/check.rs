@@ -8,11 +8,14 @@ use cfgserver_failover::planner::{FleetLookup, IncomingData, InstanceCapacity, c
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::{QueryError, QueryErrorKind, keys_per_database};
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Group, InstanceInfo, JoiningInstance, RedisCluster, Role, ServerRelease, Sighting};
+use cfgserver_model::{
+    Address, Group, InstanceInfo, JoiningInstance, RedisCluster, Role, ServerRelease, Sighting, means_own_host,
+};
 use cfgserver_state::{DesiredMembers, State};
 
 use super::access::{AccessConfig, admission};
 use super::follows;
+use crate::fleet::LOOPBACK;
 
 /// INFO, settings and access configuration of an instance that is to join a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub struct JoinRequirements {
     pub access: Option<AccessConfig>,
     /// The primary's last INFO.
     pub info: Option<Arc<InstanceInfo>>,
+    /// Whether the nodes are on several hosts.
+    pub has_remote_peer: bool,
 }
 
 impl JoinRequirements {
@@ -65,6 +70,7 @@ impl JoinRequirements {
             database: keys_per_database(&String::from_utf8_lossy(&text)).into_keys().max(),
             access: None,
             info: info.cloned(),
+            has_remote_peer: false,
         }
     }
 }
@@ -150,6 +156,10 @@ fn faults(
         state.owning_group(address).filter(|other| **other != group.name || state.group_at(address).is_some())
     {
         return Err(format!("it belongs to group {other}").into());
+    }
+    // The leader has asked the instance on its own host, whose data the operator may not mean to discard.
+    if data.has_remote_peer && means_own_host(address.ip) {
+        return Err(format!("it {LOOPBACK}").into());
     }
     let JoiningInstanceInfo { info, max_memory, databases, access, .. } = match found {
         Some(Ok(found)) => found,
@@ -293,6 +303,21 @@ mod tests {
                 .to_owned(),
         ];
         assert_eq!((against.lines, against.with_keys), (expected.to_vec(), vec![NEW]));
+    }
+
+    #[test]
+    fn a_loopback_address_joins_only_while_the_nodes_share_a_host() {
+        let (state, local): (State, Address) = (state(), "127.0.0.1:6395".parse().unwrap());
+        let joining = BTreeSet::from([local]);
+        let newcomers = BTreeMap::from([(local, Ok(healthy_info("new", Role::Primary).into()))]);
+        let check = |has_remote_peer| {
+            let data = JoinRequirements { has_remote_peer, ..JoinRequirements::default() };
+            let group = state.group_named("orders").unwrap();
+            check_members(&state, group, (&joining, &joining), &BTreeSet::new(), &newcomers, &data)
+        };
+        assert!(check(false).is_ok());
+        let against = check(true).unwrap_err();
+        assert!(against.lines[1].contains("is a loopback address") && against.with_keys.is_empty());
     }
 
     #[test]
