@@ -27,7 +27,8 @@ use cfgserver_state::migration::remedy;
 use futures_util::future::join_all;
 
 use super::table::{from_text, row};
-use super::{ImportContext, ProxyFile, ServerInfoReply, import, to_toml};
+use super::write::to_toml_beside;
+use super::{ImportContext, ProxyFile, ServerInfoReply, import};
 use crate::fleet_file::FleetRequests;
 use crate::import::{
     CONF_BYTES_MAX, ImportValue, SecretPolicy, SentinelGroup, has_initial_defaults, noticed_lines_of,
@@ -91,7 +92,7 @@ pub fn import_files(
             complain!("cfgserver: {note}");
         }
         say("# Settings unrelated to routing, such as listen and timeout, stay in the proxies' own files.\n");
-        say(&to_toml(&imported.fleet));
+        say(&to_toml_beside(&imported.fleet, &known.cluster));
         if imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty() {
             bail!("the fleet file is empty: the files have no pool or new group that could be converted");
         }

@@ -43,6 +43,12 @@ fn optional_section<K: AsRef<str>>(path: &[&str], options: Vec<(K, Value)>) -> S
 
 /// Renders a fleet as a fleet file.
 pub fn to_toml(fleet: &Fleet) -> String {
+    to_toml_beside(fleet, &Fleet::default())
+}
+
+/// Renders a fleet that is to be added to `cluster`. Its groups keep the settings that they share if the cluster has other groups,
+/// which would inherit them as defaults.
+pub(super) fn to_toml_beside(fleet: &Fleet, cluster: &Fleet) -> String {
     let mut text = String::new();
     if let Some(cluster) = &fleet.cluster {
         let id: String = cluster.chars().take(ID_CHARS).collect();
@@ -52,7 +58,8 @@ pub fn to_toml(fleet: &Fleet) -> String {
     text.push_str(&lists_section("regions", &fleet.regions));
     let groups = fleet.groups.iter();
     let own: BTreeMap<&GroupName, TomlSettings> = groups.map(|(name, group)| (name, values(&group.own))).collect();
-    let common = common(fleet, &own);
+    let has_others = !cluster.redis_clusters.is_empty() || cluster.groups.keys().any(|name| !own.contains_key(name));
+    let common = if has_others { TomlSettings::new() } else { common(fleet, &own) };
     let mut defaults = values(&fleet.defaults);
     defaults.extend(common.clone());
     text += &optional_section(&["defaults"], in_order(&defaults, &TomlSettings::new()));

@@ -52,3 +52,14 @@ fn an_empty_result_has_a_reason() {
         assert!(text(&output.stderr).contains(reason), "{lines}: {}", text(&output.stderr));
     }
 }
+
+#[test]
+fn settings_become_defaults_only_if_no_other_group_would_inherit_them() {
+    let world = Lab::bare();
+    let node = Node::alone(&world);
+    let lines = "sentinel monitor a 127.0.0.1 1 1\nsentinel rename-command a CONFIG hidden\n";
+    assert!(said(&convert(&world, &node, lines)).contains("[defaults]"));
+    assert!(node.call(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &world.port().to_string(), "1"]).is_ok());
+    let fleet = said(&convert(&world, &node, lines));
+    assert!(!fleet.contains("[defaults]") && fleet.contains("hidden"), "{fleet}");
+}
