@@ -67,6 +67,7 @@ fn migrate(way: Way) {
     let plan = person.types(&page.take("cfgserver import --mode manage"));
     assert!(plan.contains("mode observe -> manage"), "{plan}");
     person.types(&page.take("cfgserver import --mode manage --apply"));
+    person.types(&page.take("cfgserver import --mode manage --waive announce-ip --apply"));
     person.types(&page.take("cfgserver group set orders-1 down-after-milliseconds=inherit"));
     person.until("cfgserver group show orders-1 --full | grep refused-after", "1000");
     person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
@@ -80,6 +81,7 @@ fn migrate(way: Way) {
     roll_back(&mut page, &watchers);
     person.until(LOOKUP, "10.0.1.2");
     page.take("cfgserver import --help");
+    page.take("cfgserver call SENTINEL CONFIG SET");
     page.end();
 }
 
