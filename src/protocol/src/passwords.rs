@@ -101,4 +101,7 @@ pub struct RunReport {
     pub instance: StartReport,
     /// Why it is not ready, unless the nodes see that themselves.
     pub fault: Option<String>,
+    /// Whether it still waits to start Redis.
+    #[serde(default)]
+    pub is_starting: bool,
 }

@@ -153,7 +153,8 @@ impl Monitor<'_, '_> {
         };
         let ready = ready.map_err(|fault| format!("{fault:#}"));
         health.set(ready.clone());
-        self.report(ready.err().filter(|_| !has_info || self.unknown_since.is_some())).await;
+        let is_seen_by_nodes = has_info && self.unknown_since.is_none();
+        self.report(if is_seen_by_nodes { None } else { ready.err() }).await;
     }
 
     /// Reports to the leader every few seconds. A fault is included once it has lasted.
@@ -162,8 +163,9 @@ impl Monitor<'_, '_> {
         self.fault_since = fault.as_ref().map(|_| self.fault_since.unwrap_or(now));
         if self.reported_at.is_none_or(|at| now.since(at) >= REPORT_MS) {
             self.reported_at = Some(now);
-            let fault = fault.filter(|_| self.fault_since.is_some_and(|since| now.since(since) >= FAULT_MS));
-            self.nodes.lock().await.report(&RunReport { instance: self.me.clone(), fault }).await;
+            let has_lasted = self.fault_since.is_some_and(|since| now.since(since) >= FAULT_MS);
+            let fault = if has_lasted { fault } else { None };
+            self.nodes.lock().await.report(&RunReport { instance: self.me.clone(), fault, is_starting: false }).await;
         }
     }
 

@@ -135,7 +135,7 @@ impl Startup<'_, '_> {
         let name = &self.config.name;
         let by_name = StartReport { host: name.host.clone(), port: name.port, ..StartReport::default() };
         let instance = identify(name).await.unwrap_or(by_name);
-        self.nodes.report(&RunReport { instance, fault: Some(reason) }).await;
+        self.nodes.report(&RunReport { instance, fault: Some(reason), is_starting: true }).await;
     }
 
     /// Reports what this process knows, and returns the leader's answer.

@@ -27,21 +27,22 @@ pub(super) fn of_instances(
     setups: &InstanceSetups,
 ) -> Vec<(Kind, Address, String)> {
     let mut found = Vec::new();
+    let name = &group.name;
+    let not_ready =
+        |why: &str| format!("of {name} has a cfgserver run that is not ready, so load balancers avoid it: {why}");
+    for (address, why) in &group.notes.waiting {
+        found.push((Kind::RunNotReady, *address, not_ready(why)));
+    }
     if group.notes.runs.is_empty() && group.config.credentials.is_none() {
         return found;
     }
-    let name = &group.name;
-    let credentials = group.config.credentials.as_deref().filter(|_| !are_new(sources, group));
+    let credentials = if are_new(sources, group) { None } else { group.config.credentials.as_deref() };
     for (address, sighting) in seen {
-        let info = sighting.last_info.as_ref().filter(|_| sighting.verdict == Verdict::Up);
+        let info = if sighting.verdict == Verdict::Up { sighting.last_info.as_ref() } else { None };
         // A `run` that waits before it starts Redis reports under its last process.
         let process = info.map(|info| &info.run_id).or_else(|| group.members.get(address)?.run_id.as_ref());
         match process.and_then(|process| group.notes.runs.get(process)) {
-            Some(RunState::NotReady(why)) => {
-                let text =
-                    format!("of {name} has a cfgserver run that is not ready, so load balancers avoid it: {why}");
-                found.push((Kind::RunNotReady, *address, text));
-            }
+            Some(RunState::NotReady(why)) => found.push((Kind::RunNotReady, *address, not_ready(why))),
             Some(RunState::Silent) if info.is_some() => {
                 let text = format!(
                     "of {name} has a cfgserver run that has lost the nodes, so it misses failovers and could not start again. Its log \

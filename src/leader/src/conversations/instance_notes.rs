@@ -7,13 +7,19 @@ use std::time::Duration;
 use cfgserver_model::text::truncate;
 use cfgserver_model::{Address, DurationMs, Group, GroupId, GroupName, InstanceNotes, Instant, RunId, RunState, Term};
 use cfgserver_protocol::RunReport;
-use cfgserver_state::{CREDENTIALS_LEVEL, Command};
+use cfgserver_state::{CREDENTIALS_LEVEL, Command, State};
 
 use crate::conversations::credentials::open_processes;
 use crate::conversations::{LeaderContext, QUERY_TIMEOUT, at_once, within};
 
-/// The last report of the `cfgserver run` of each member: when it came, and its fault.
-pub type RunReports = BTreeMap<Address, (Instant, Option<Arc<str>>)>;
+/// The last report of each `cfgserver run`.
+#[derive(Debug, Default)]
+pub struct RunReports {
+    /// For each member: when the report came, and its fault.
+    of_members: BTreeMap<Address, (Instant, Option<Arc<str>>)>,
+    /// For each instance that waits to start and is no member: when the report came, and why the instance waits.
+    waiting: BTreeMap<GroupId, BTreeMap<Address, (Instant, Arc<str>)>>,
+}
 
 /// A `run` reports every five seconds.
 const SILENT_MS: DurationMs = 30_000;
@@ -23,22 +29,56 @@ const IDLE_MS: DurationMs = 5_000;
 const PAUSE_MS_MIN: DurationMs = 200;
 const GROUPS_AT_ONCE: usize = 16;
 const FAULT_BYTES_MAX: usize = 500;
+/// Maximum number of waiting instances that are remembered for a group. Further ones are ignored.
+const WAITING_MAX: usize = 16;
 
-/// Remembers the report of a member's `cfgserver run`.
+/// Remembers the report of a `cfgserver run`.
 pub fn receive_run_report(context: &dyn LeaderContext, name: &GroupName, report: &RunReport) {
     let state = context.state();
     let Some(group) = state.group_named(name.as_str()) else { return };
     let is_sender =
         |address: &&Address| report.instance.is_at(**address, group.hosts.get(address).map(|host| host.as_str()));
+    let fault: Option<Arc<str>> = report.fault.as_deref().map(|fault| truncate(fault, FAULT_BYTES_MAX).into());
+    let now = context.now();
+    let mut reports = context.run_reports();
     if let Some(address) = group.addresses().find(is_sender) {
-        let fault = report.fault.as_deref().map(|fault| truncate(fault, FAULT_BYTES_MAX).into());
-        context.run_reports().insert(group.canonical_address(*address), (context.now(), fault));
+        reports.of_members.insert(group.canonical_address(*address), (now, fault));
+    } else if let Some(ip) = report.instance.ips.first() {
+        let address = Address { ip: *ip, port: report.instance.port };
+        let waiting = reports.waiting.entry(group.id).or_default();
+        waiting.remove(&address);
+        // The `run` of an instance that was removed on purpose is not ready either, but that is no problem.
+        if let Some(fault) = fault
+            && report.is_starting
+            && waiting.len() < WAITING_MAX
+        {
+            waiting.insert(address, (now, fault));
+        }
+    }
+}
+
+impl RunReports {
+    pub(super) fn has_heard_from(&self, member: &Address) -> bool {
+        self.of_members.contains_key(member)
+    }
+
+    fn forget_outdated(&mut self, state: &State, now: Instant) {
+        self.of_members.retain(|address, _| state.group_at(*address).is_some());
+        self.waiting.retain(|_, waiting| {
+            waiting.retain(|address, (at, _)| now.since(*at) < SILENT_MS && state.group_at(*address).is_none());
+            !waiting.is_empty()
+        });
+    }
+
+    fn waiting_for(&self, group: GroupId) -> BTreeMap<Address, Arc<str>> {
+        let waiting = self.waiting.get(&group).into_iter().flatten();
+        waiting.map(|(address, (_, why))| (*address, why.clone())).collect()
     }
 }
 
 /// Commits changes of the notes, until this term's leadership ends.
 pub async fn keep_instance_notes(context: &dyn LeaderContext, term: Term) {
-    context.run_reports().clear();
+    *context.run_reports() = RunReports::default();
     let mut listening_since = context.now();
     let mut looked_at = context.now();
     while context.term() == Some(term) {
@@ -50,10 +90,11 @@ pub async fn keep_instance_notes(context: &dyn LeaderContext, term: Term) {
         looked_at = context.now();
         // The notes are not worth the end of the rollback period.
         if state.header().level >= CREDENTIALS_LEVEL {
-            context.run_reports().retain(|address, _| state.group_at(*address).is_some());
+            context.run_reports().forget_outdated(&state, looked_at);
             let look = async |group: &Arc<Group>| {
                 let open = open_processes(context, term, group).await;
-                let notes = InstanceNotes { open, runs: run_states(context, group, listening_since) };
+                let waiting = context.run_reports().waiting_for(group.id);
+                let notes = InstanceNotes { open, runs: run_states(context, group, listening_since), waiting };
                 (notes != *group.notes).then_some((group.id, notes))
             };
             let changed: Vec<Option<(GroupId, InstanceNotes)>> =
@@ -84,7 +125,7 @@ fn run_states(context: &dyn LeaderContext, group: &Group, listening_since: Insta
         let info = sighting.and_then(|seen| seen.last_info);
         let uptime_ms = info.filter(|info| info.run_id == *process).map_or(0, |info| info.uptime_s * 1_000);
         let known = group.notes.runs.get(process);
-        let report = context.run_reports().get(address).cloned();
+        let report = context.run_reports().of_members.get(address).cloned();
         // An earlier report may be from the parent of the previous process.
         let report = report.filter(|(at, _)| known.is_some() || is_down || now.since(*at) + 1_000 < uptime_ms);
         let state = match report.filter(|(at, _)| now.since(*at) < SILENT_MS) {

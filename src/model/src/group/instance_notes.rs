@@ -16,6 +16,9 @@ pub struct InstanceNotes {
     /// The processes whose `cfgserver run` reports to the leader.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub runs: BTreeMap<RunId, RunState>,
+    /// For each instance that is no member, why its `cfgserver run` does not start it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waiting: BTreeMap<Address, Arc<str>>,
 }
 
 /// The state of the `cfgserver run` of a process.

@@ -160,3 +160,19 @@ fn status_says_why_a_run_does_not_start_its_redis() {
     pods.wait_ready();
     wait_until("the problem ends", FAILOVER, || !is_named(&pods));
 }
+
+#[test]
+fn status_names_a_waiting_run_that_is_no_member_yet() {
+    let Some(mut pods) = Pods::prepare(2) else { return };
+    pods.start(0);
+    wait_until("the group has its primary", FAILOVER, || pods.primary() == Some(0));
+    command(&pods, &["password", "set", "shop", "--file", &pods.lab.secret("new", "new")]);
+    let unknown = pods.lab.secret("unknown", "never valid");
+    pods.start_with(1, &["--auth-pass-file", &unknown], &[]);
+    let is_named = |pods: &Pods| run(pods, &["status"]).1.contains("knows no password of its group");
+    wait_until("status gives the reason", 2 * FAILOVER, || is_named(&pods));
+    pods.stop(1);
+    pods.start_with(1, &["--auth-pass-file", &pods.lab.secret("new", "new")], &[]);
+    pods.wait_ready();
+    wait_until("the problem ends", FAILOVER, || !is_named(&pods));
+}

@@ -217,7 +217,7 @@ async fn check_clients(
     if let Some(group) = owner.group() {
         let setups = context.sightings().setups(group);
         let is_outdated = |(address, info): &&(Address, Arc<InstanceInfo>)| {
-            let is_known = group.notes.runs.contains_key(&info.run_id) || context.run_reports().contains_key(address);
+            let is_known = group.notes.runs.contains_key(&info.run_id) || context.run_reports().has_heard_from(address);
             !is_known && group.is_under_run(*address, &setups)
         };
         if let Some((address, _)) = running.iter().find(is_outdated) {
