@@ -156,3 +156,49 @@ fn the_data_of_another_cluster_stays_out_and_the_node_says_why() {
         nodes.items().iter().any(|node| node.field("id") == Some("3") && node.field("down") == Some("1"))
     });
 }
+
+/// The right result is an error, but a stale address in `peers` must not stop a node, and looks the same.
+#[test]
+fn expected_failure_a_node_with_the_data_of_another_cluster_answers_from_it() {
+    let lab = Lab::bare();
+    let mut cluster = Cluster::start(&lab, 3);
+    let mut other = Node::alone(&lab);
+    let port = lab.port().to_string();
+    assert!(other.call(&["SENTINEL", "MONITOR", "orders", "127.0.0.1", &port, "1"]).is_ok());
+    other.terminate();
+    cluster.nodes[2].kill();
+    let host = Host::new(&lab, cluster.nodes[2].port);
+    fs::rename(other.folder(), &host.data).unwrap();
+    let _process = host.start(&peers_of(&cluster));
+    host.await_identity(1);
+    let primary = Client::connect(host.port).unwrap().call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "orders"]);
+    assert_eq!(primary.items()[1].text(), port);
+}
+
+#[test]
+fn empty_nodes_with_another_secret_do_not_end_a_member() {
+    let lab = Lab::bare();
+    let mut cluster = Cluster::prepare(&lab, 3);
+    let secret = lab.secret("ours", "the secret of this cluster");
+    for node in &mut cluster.nodes {
+        node.add_words(&["--cluster-secret-file", &secret]);
+    }
+    cluster.start_all();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let other = lab.secret("theirs", "the secret of another cluster");
+    let nobody = format!("127.0.0.1:{}", lab.port());
+    let mut strangers = Vec::new();
+    for node in &cluster.nodes[1..] {
+        let host = Host::new(&lab, node.port);
+        let mut command = cfgserver();
+        command.args(["serve", "--listen", &host.address, "--data-dir", &host.data, "--node-id", "7"]);
+        strangers.push(Process::start(command.args(["--join", &nobody, "--cluster-secret-file", &other]), &host.log));
+        wait_until("the stranger listens", SOON, || Client::connect(host.port).is_ok());
+    }
+    let member = &mut cluster.nodes[0];
+    member.start();
+    wait_until("the member has asked, and serves", SOON, || {
+        member.log_text().contains("wrong cluster secret") && member.try_call(&["PING"]).is_some()
+    });
+    assert!(member.is_running());
+}

@@ -176,6 +176,14 @@ pub(super) fn leader_level(write: &Write) -> u32 {
         Write::Planned(request) if matches!(**request, PlannedRequest::CheckMembers(_)) => ADMISSION_LEVEL,
         Write::Fleet(request) if !request.fleet.users.is_empty() => CREDENTIALS_LEVEL,
         Write::Fleet(request) => request.fleet.settings().map(settings::level).fold(BASE_LEVEL, u32::max),
+        _ => proposal_level(write),
+    }
+}
+
+/// Returns the feature level of the command that a request will lead to, where the request alone shows it. A dry run is
+/// refused like the real request if a node lacks that level.
+pub(super) fn proposal_level(write: &Write) -> u32 {
+    match write {
         Write::Planned(request) => match request.as_ref() {
             PlannedRequest::Drain(drain) if drain.until_undrain => UNTIL_UNDRAIN_LEVEL,
             _ => BASE_LEVEL,

@@ -17,7 +17,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 
 use super::handle::PEER_DOWN_MS;
 use super::records::{decode, encode};
-use super::requests::{Handler, RequestRow, leader_level};
+use super::requests::{Handler, RequestRow, leader_level, proposal_level};
 use super::sequences::done;
 use super::service::{ForwardBody, Forwarded};
 use super::shared::ConsensusCore;
@@ -97,11 +97,17 @@ impl ConsensusCore {
     /// decode, so the previous release cannot join afterwards.
     async fn raise_level_for(&self, command: &Command) -> Result<(), WriteError> {
         let wanted = command.level();
-        if !must_raise(wanted, self.feed.state().header().level) {
-            return Ok(());
+        if must_raise(wanted, self.feed.state().header().level) {
+            self.check_level(wanted).await?;
+            Box::pin(self.propose_locked(Command::Raise { level: wanted }, None)).await?;
         }
+        Ok(())
+    }
+
+    /// Fails unless the cluster has this feature level, or could be raised to it.
+    async fn check_level(&self, wanted: u32) -> Result<(), WriteError> {
         // The base level needs no reports, or a silent node would block failovers.
-        if wanted > BASE_LEVEL {
+        if wanted > BASE_LEVEL && must_raise(wanted, self.feed.state().header().level) {
             // Wait briefly: a new leader learns its peers' feature levels only from their next replies.
             let until = self.clock.now().plus(LEVEL_REPORTS_TIMEOUT_MS);
             while self.common_level(&self.metrics()).is_none() && self.clock.now() < until {
@@ -109,7 +115,6 @@ impl ConsensusCore {
             }
             check_common(wanted, self.common_level(&self.metrics()))?;
         }
-        Box::pin(self.propose_locked(Command::Raise { level: wanted }, None)).await?;
         Ok(())
     }
 
@@ -174,7 +179,11 @@ impl ConsensusCore {
             }
             Handler::RemoveSeen { name, seen } => return self.remove_seen(name.clone(), seen, by).await,
             Handler::Admin(request) => self.administer(request.clone(), by).await?,
-            Handler::Service(call) => call(leader_api()?.as_ref(), by).await?,
+            Handler::Service(call) => {
+                let leader_api = leader_api()?;
+                self.check_level(proposal_level(write)).await?;
+                call(leader_api.as_ref(), by).await?
+            }
         };
         Ok(Forwarded { reply, index: *self.feed.watch_applied().borrow() })
     }

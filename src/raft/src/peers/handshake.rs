@@ -55,6 +55,9 @@ pub enum HandshakeRefusal {
     /// The other side does not know the cluster secret.
     #[error("secret: wrong cluster secret")]
     Secret,
+    /// Like [`Secret`](Self::Secret), of a node that belongs to no cluster.
+    #[error("secret: wrong cluster secret")]
+    SecretOfEmptyNode,
     /// There is no secret, and the other node is not on this machine.
     #[error("secret: without a cluster secret only loopback peers are accepted")]
     NotLoopback,
@@ -96,8 +99,8 @@ impl HandshakeRefusal {
         matches!(self, Self::Incarnation { .. } | Self::Cluster { .. } | Self::RemoteData(_))
     }
 
-    /// Whether a member of the caller's cluster may have given this refusal. Other programs, the outside port of a node, and
-    /// the nodes of other clusters give different ones.
+    /// Whether a member of the caller's cluster may have given this refusal. Other programs, the outside port of a node, empty
+    /// nodes and the nodes of other clusters give different ones.
     pub fn may_be_from_member(&self) -> bool {
         matches!(self, Self::Secret | Self::RemoteRemoved(_) | Self::RemoteData(_))
     }
@@ -193,7 +196,9 @@ pub(super) async fn call(
         let mut proofs = std::iter::once(&welcome.proof).chain(&welcome.more_proofs);
         proofs.any(|proof| same(&expected, proof))
     };
-    let key = keys.iter().find(known).ok_or(HandshakeRefusal::Secret)?;
+    let unknown =
+        if welcome.cluster.is_some() { HandshakeRefusal::Secret } else { HandshakeRefusal::SecretOfEmptyNode };
+    let key = keys.iter().find(known).ok_or(unknown)?;
     check_welcome(local, &hello, &welcome)?;
     let mut out = BytesMut::new();
     encode_request(&[PROOF, &prove(key, "caller", &hello, &welcome)], &mut out);
