@@ -181,7 +181,14 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
         let host = options.host.as_str();
         let hosts = addresses_of(nodes, host).await?;
         // This only words the message, and the user may lack the permission to ask.
-        let before = rows(nodes, &hosts).await.ok();
+        let all = remaining_work_with_retry(nodes).await.map(|status| status.drains).ok();
+        let drained: Vec<&str> = all.iter().flatten().map(|row| row.host.as_str()).collect();
+        let not_drained = match drained.as_slice() {
+            [] => format!("{host} was not drained"),
+            others => format!("{host} was not drained (drained: {})", others.join(", ")),
+        };
+        let before: Option<Vec<DrainRow>> =
+            all.map(|rows| rows.into_iter().filter(|row| hosts.contains(&row.host)).collect());
         let was_drained = before.as_ref().is_none_or(|rows| !rows.is_empty());
         let away: u64 = before.iter().flatten().map(|row| row.primaries).sum();
         let forget = options.forget.then_some("FORGET");
@@ -192,7 +199,7 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
         }
         if !options.wait {
             let result = match (was_drained, options.forget) {
-                (false, _) => format!("{host} was not drained."),
+                (false, _) => format!("{not_drained}."),
                 (true, true) => format!("Ended the drain of {host}. The primaries stay where they are."),
                 (true, false) => {
                     format!(
@@ -207,7 +214,7 @@ pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &ClusterCli
             let rows = rows(nodes, &hosts).await?;
             let Some(row) = rows.first() else {
                 let result = if !was_drained {
-                    format!("{host} was not drained")
+                    not_drained
                 } else if options.forget {
                     format!("{host} is no longer drained, and the primaries stay where they are")
                 } else {

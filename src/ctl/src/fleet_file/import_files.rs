@@ -234,6 +234,10 @@ fn sentinel_groups(path: &Path, notes: &mut Vec<String>) -> anyhow::Result<BTree
     for line in noticed.iter().filter(|line| shown.insert(line.directive())) {
         notes.push(format!("{name}: a fleet file does not settle {line}: {}", remedy(line)));
     }
+    if !noticed.is_empty() {
+        let command = format!("cfgserver import {} --apply", text::shell::operand(&name));
+        notes.push(format!("{name}: to have mode manage refused until these lines are settled, first run: {command}"));
+    }
     let users = source.users.plan(&Users::default(), SecretPolicy::Keep);
     if users.iter().any(|user| !user.is_done()) {
         notes.push(format!("{name}: the Sentinel's users are not in a fleet file: cfgserver import FILE imports them"));

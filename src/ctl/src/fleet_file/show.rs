@@ -293,7 +293,10 @@ fn put_mind(text: &mut String, plan: &FleetPlan) {
 fn shown(value: &ValueChange) -> String {
     match (value.from.as_str(), value.to.as_str()) {
         ("", "") => value.name.clone(),
-        // Equal values are a masked password: show only that it changes.
+        (from, to) if from == to && row(&value.name).is_some_and(|row| !row.is_secret) => {
+            format!("{} {to} (same value)", value.name)
+        }
+        // Other equal values are a masked password: show only that it changes.
         (from, to) if from == to => format!("{} (not shown)", value.name),
         ("", to) => format!("{} {to} (new)", value.name),
         (from, "") => format!("{} {from} (removed)", value.name),

@@ -85,6 +85,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     let admission = Admission::of(&to, &plan).await?;
     admission.mark(&mut plan);
     let migration = line_requests::ask_cluster(&mut node).await?;
+    let admitted = plan.clone();
     plan.settle_lines(&source, &present, migration.as_ref(), &import.options);
     say(&format!(
         "from {}\nto   cluster {} at {} (nodes: {})\n\n{}",
@@ -101,6 +102,7 @@ async fn move_over(import: &ImportJob) -> anyhow::Result<u8> {
     }
     if plan.is_refused() {
         if !import.skip_refused {
+            say(&watching::find_sentinels(&to, &admitted, &admission.verdict).await.text);
             for (name, why) in plan.refusals().take(REFUSALS_SHOWN) {
                 complain!("cfgserver: {name}: {why}");
             }

@@ -66,6 +66,8 @@ impl ImportPlan {
                 continue;
             };
             let standing = present.groups.get(name);
+            let was_managed = standing.is_some_and(is_managed);
+            let is_managed = options.mode.map_or(was_managed, |mode| mode == GroupMode::Manage);
             let mut blocking = BTreeSet::new();
             for line in lines {
                 let blocker = match &facts {
@@ -76,6 +78,10 @@ impl ImportPlan {
                     group.add_script(line, standing);
                     continue;
                 };
+                if was_managed && is_managed {
+                    // An existing group is not judged again.
+                    continue;
+                }
                 blocking.insert(line.directive());
                 // Each group may have a script of its own, and they all need the same options.
                 let key = if line.script().is_some() { line.directive().to_owned() } else { line.to_string() };
@@ -84,8 +90,6 @@ impl ImportPlan {
                     .or_insert_with(|| UnsettledLine { line: line.clone(), remedy, groups: 0 })
                     .groups += 1;
             }
-            let was_managed = standing.is_some_and(is_managed);
-            let is_managed = options.mode.map_or(was_managed, |mode| mode == GroupMode::Manage);
             // Without a record, nothing would refuse mode `manage` later.
             let is_last_check = is_managed || !self.lines.is_recorded;
             if is_last_check && !was_managed && facts.is_some() && !blocking.is_empty() {

@@ -89,7 +89,7 @@ async fn check(
         }
         WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
     })?;
-    let host = request.host.clone().filter(|_| request.wish != MembershipAction::Leave);
+    let host = if request.wish == MembershipAction::Leave { None } else { request.host.clone() };
     new.hosts.extend(host.map(|host| (request.address, host)));
     Ok(CheckedMembers { group, address: request.address, new })
 }

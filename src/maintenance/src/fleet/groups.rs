@@ -98,8 +98,9 @@ fn new(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>, name: &GroupName
     let mut blockers: Vec<String> = taken.collect();
     blockers.extend(draft.input.admission.refusals(wanted));
     blockers.extend(draft.input.admission.duplicates(draft.state, wanted));
-    let queried = wanted.instances.iter().filter(|_| blockers.is_empty());
-    let errors = Vec::from_iter(queried.filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()));
+    let queried: &[Address] = if blockers.is_empty() { &wanted.instances } else { &[] };
+    let errors: Vec<_> =
+        queried.iter().filter_map(|address| draft.input.new_instances.get(address)?.as_ref().err()).collect();
     let asks_for_password = errors.iter().any(|error| error.lacks_password);
     let has_timed_out = errors.iter().any(|error| error.kind == QueryErrorKind::TimedOut);
     let formed =

@@ -7,9 +7,10 @@ use cfgserver_model::redis_settings::{
     self, DISRUPTIVE_SETTINGS, RedisSetting, SettingDisruption, SettingSideEffect, disruptions, info_of_new_group,
     new_disruptions,
 };
+use cfgserver_model::replies::parse_info;
 use cfgserver_model::text::{count, count_are, count_with_verb, data_size, shell};
 use cfgserver_model::{
-    Address, CachedInfo, Group, GroupName, MemorySizes, RedisCluster, SettingOverrides, ValueChange,
+    Address, CachedInfo, Group, GroupName, MemorySizes, RedisCluster, RunId, SettingOverrides, ValueChange,
 };
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::{RolloutOptions, SettingSource, State};
@@ -179,6 +180,8 @@ fn unseen(before: &DesiredSettings, values: &DesiredSettings) -> Vec<SettingMism
 struct RolloutWarnings {
     changing: BTreeSet<GroupName>,
     stops: BTreeMap<SettingDisruption, BTreeSet<GroupName>>,
+    /// The processes whose memory was judged. A new group may list a process at two addresses.
+    judged: BTreeSet<RunId>,
     deleting: u64,
     refusing: u64,
     /// The memory of the host, for each instance whose `maxmemory` would be higher.
@@ -433,6 +436,10 @@ impl RolloutWarnings {
     ) {
         let Some(MemorySizes { used, limit, installed, .. }) = info.memory else { return };
         if !changed.any(|setting| setting.effect == SettingSideEffect::DeletesKeys) {
+            return;
+        }
+        let process = info.info.as_ref().and_then(|info| parse_info(&info.to_bytes()).ok());
+        if process.is_some_and(|process| !self.judged.insert(process.run_id)) {
             return;
         }
         let then = |name: &str| wanted.get(name).map(String::as_str).or(seen.value(name)).unwrap_or_default();

@@ -125,3 +125,46 @@ fn an_instance_is_the_same_at_its_second_address() {
     node.wait_in_sync("orders", 1);
     expect(&node, &["drain", "127.0.0.2", "--dry-run"], 1, "is a second address of 127.0.0.1");
 }
+
+#[test]
+fn a_refusal_for_unsettled_lines_also_names_the_sentinels() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let primary = Redis::start(&lab, &[]);
+    let monitor = format!("sentinel monitor orders 127.0.0.1 {} 1\n", primary.port);
+    let _sentinel = Sentinel::start(&lab, &monitor);
+    wait_until("the Sentinel watches the primary", SOON, || {
+        primary.call(&["CLIENT", "LIST"]).text().contains("-pubsub")
+    });
+    let conf = write(&lab, "old.conf", &format!("{monitor}unixsocket /run/sentinel.sock\n"));
+    expect(&node, &["import", &conf, "--apply"], 0, "unixsocket");
+    expect(&node, &["import", "--mode", "manage"], 1, "stop every Sentinel");
+}
+
+/// The right result is mode `observe`.
+#[test]
+fn expected_failure_a_group_that_is_down_is_managed_beside_its_sentinel() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let port = lab.port();
+    let _sentinel = Sentinel::start(&lab, &format!("sentinel monitor orders 127.0.0.1 {port} 1"));
+    let (_, text) = run(&node, &["group", "add", "orders", &format!("127.0.0.1:{port}")]);
+    assert!(text.contains("cannot reach the primary"), "{text}");
+    assert_eq!(node.call(&["CFG", "GROUPS"]).items()[0].field("mode"), Some("manage"));
+}
+
+/// The right result is a refusal of mode `manage`.
+#[test]
+fn expected_failure_a_converted_file_is_managed_with_an_unsettled_line() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let primary = Redis::start(&lab, &[]);
+    let lines = format!("sentinel monitor orders 127.0.0.1 {} 1\nunixsocket /run/sentinel.sock\n", primary.port);
+    let conf = write(&lab, "sentinel.conf", &lines);
+    let address = node.address().to_string();
+    let converted = cfgserver().args(["import", "--format", "toml", &conf, "--node", &address]).output().unwrap();
+    assert!(String::from_utf8_lossy(&converted.stderr).contains("until these lines are settled, first run"));
+    let fleet = write(&lab, "fleet.toml", &String::from_utf8_lossy(&converted.stdout));
+    expect(&node, &["apply", &fleet, "--yes"], 0, "");
+    assert_eq!(node.call(&["CFG", "GROUPS"]).items()[0].field("mode"), Some("manage"));
+}

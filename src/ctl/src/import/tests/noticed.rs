@@ -92,7 +92,8 @@ fn a_cluster_in_an_upgrade_takes_no_unsettled_line_and_a_managed_group_is_not_ju
     assert!(refused.to_text().contains("run-scripts") && refused.to_text().contains("rollback period"));
     let migration = with_nodes(NodeOptions { scripts: ScriptPolicy::WhenLeading, ..NodeOptions::default() });
     let managed = having("a", "10.0.0.1:6379", &[]);
-    assert!(plan(lines, &managed, Some(&migration), &in_mode(GroupMode::Manage)).is_done());
+    let again = plan(lines, &managed, Some(&migration), &in_mode(GroupMode::Manage));
+    assert!(again.is_done() && !again.to_text().contains("refused"), "{}", again.to_text());
 }
 
 #[test]

@@ -46,7 +46,8 @@ fn missing(fleet: &ConstructedFleet) -> Option<String> {
 fn a_floating_address_that_has_moved_to_another_member_is_a_problem() {
     let mut fleet = fleet();
     assert_eq!(missing(&fleet), None);
-    let (group, floating) = (fleet.group(GROUP), replica(&fleet, GROUP));
+    let group = fleet.group(GROUP);
+    let floating = replica(&fleet, GROUP);
     let others = BTreeSet::from([floating]);
     fleet.done(Command::CountOnce { group: group.id, on: group.version, address: group.primary, others });
     let text = missing(&fleet).unwrap();
@@ -58,7 +59,8 @@ fn a_floating_address_that_has_moved_to_another_member_is_a_problem() {
 #[test]
 fn an_instance_that_a_reset_has_dropped_is_missing_until_the_file_drops_it() {
     let mut fleet = fleet();
-    let (group, dropped) = (fleet.group(GROUP), replica(&fleet, GROUP));
+    let group = fleet.group(GROUP);
+    let dropped = replica(&fleet, GROUP);
     let reset = ResetGroup { group: group.id, on: group.version, forget: BTreeSet::from([dropped]) };
     fleet.done(Command::Reset { groups: vec![reset] });
     assert!(missing(&fleet).unwrap().contains(&format!("{dropped} is no member")));
@@ -116,7 +118,8 @@ fn an_instance_that_is_joining_or_whose_join_was_cancelled_is_not_missing() {
 #[test]
 fn an_address_that_another_group_or_no_host_name_has_now_is_not_missing() {
     let mut fleet = fleet();
-    let (own, parted) = (replica(&fleet, GROUP), replica(&fleet, "shop-server002"));
+    let own = replica(&fleet, GROUP);
+    let parted = replica(&fleet, "shop-server002");
     declare(&mut fleet, &[own, parted], BTreeMap::new());
     assert_eq!(missing(&fleet), None);
     declare(&mut fleet, &[own, third()], BTreeMap::from([(third(), HostName::new("redis-2.shop").unwrap())]));

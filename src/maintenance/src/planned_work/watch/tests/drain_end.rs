@@ -108,7 +108,8 @@ fn a_leader_without_a_majority_refuses_the_dry_run() {
 
     let drained = Drained::new();
     let dry_run = DrainRequest { check: true, ..request(HERE.ip) };
-    let (times, now) = (ClockReading::both(Timestamp(drained.now)), Instant(drained.now));
+    let times = ClockReading::both(Timestamp(drained.now));
+    let now = Instant(drained.now);
     let (plan, _) = check_drain(&drained.state, &dry_run, &Isolated(&drained), &BTreeMap::new(), times, now);
     assert!(plan.refusal_line().contains("cannot be drained: the nodes have no leader"), "{plan:?}");
 }
