@@ -2,6 +2,7 @@
 
 pub(crate) mod agent;
 mod agent_output;
+mod merging;
 mod proxy_listen;
 mod ring;
 mod sentinel_aware;

@@ -45,6 +45,7 @@ use cfgserver_ctl::changes::{BalanceOptions, FailoverOptions, ForgetProxyOptions
 use cfgserver_ctl::fleet_file::PlanOptions;
 use cfgserver_ctl::history::HistoryOptions;
 use cfgserver_ctl::lost::LostOptions;
+use cfgserver_ctl::merge::MergeOptions;
 use cfgserver_ctl::redis_config::ConfigOptions;
 use cfgserver_ctl::split::SplitOptions;
 use cfgserver_ctl::status::StatusOptions;
@@ -187,6 +188,9 @@ enum CliSubcommand {
     /// Print the fleet file entries that split a pool into more groups
     #[command(after_help = ctl::split::HELP)]
     Split(Box<QueryArgs<SplitOptions>>),
+    /// Print the fleet file entries that merge a pool into fewer groups
+    #[command(after_help = ctl::merge::HELP)]
+    Merge(Box<QueryArgs<MergeOptions>>),
     /// Export the groups as a sentinel.conf or a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
     Export(Box<import::ExportArgs>),
@@ -299,6 +303,7 @@ pub fn read(
         CliSubcommand::Plan(line) => line.read(environment, ctl::fleet_file::plan),
         CliSubcommand::Apply(line) => changes::read_apply(*line, environment),
         CliSubcommand::Split(line) => line.read(environment, ctl::split::run),
+        CliSubcommand::Merge(line) => line.read(environment, ctl::merge::run),
         CliSubcommand::Export(line) => import::read_export(*line, environment),
         CliSubcommand::Backup(line) => backup::read_backup(*line, environment),
         CliSubcommand::Restore(line) => backup::read_restore(*line, environment),

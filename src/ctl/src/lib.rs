@@ -10,6 +10,7 @@ pub mod history;
 pub mod import;
 pub mod lost;
 pub mod manage;
+pub mod merge;
 pub mod redis_config;
 pub mod release;
 pub mod split;

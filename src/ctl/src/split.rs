@@ -14,7 +14,8 @@ use cfgserver_model::pools::Topology;
 use cfgserver_model::resp::Reply;
 use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT};
 use clap::Args;
-use servers::{SplitServerEntry, more_servers};
+pub(crate) use servers::SplitServerEntry;
+use servers::more_servers;
 
 pub const HELP: &str = "\
 Examples:
@@ -84,20 +85,12 @@ fn lines(options: &SplitOptions, servers: &[SplitServerEntry]) -> Result<String,
     let mut text = format!("# Add these servers to [pools.{pool}], {how}. Then: cfgserver plan FILE\n");
     let mut place = 0;
     for server in servers {
-        let weight = match server.weight {
-            1 => String::new(),
-            weight => format!(", weight = {weight}"),
-        };
-        let group = match &server.group {
-            Some(group) => format!("group = \"{group}\""),
-            None => {
-                place += 1;
-                format!("instances = [{}]", instances(given, place - 1, new).join(", "))
-            }
-        };
-        let part_of = server.part_of.as_ref().map(|whole| format!(", part-of = \"{whole}\""));
-        let part_of = part_of.unwrap_or_default();
-        _ = writeln!(text, "  {{ name = \"{}\"{part_of}{weight}, {group} }},", server.name);
+        let mut own = Vec::new();
+        if server.group.is_none() {
+            own = instances(given, place, new);
+            place += 1;
+        }
+        _ = writeln!(text, "{}", server.line(&own));
     }
     Ok(text)
 }

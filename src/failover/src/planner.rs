@@ -80,6 +80,10 @@ use steps::plan_builder::PlanBuilder;
 
 /// Plans the next actions for one group.
 pub fn plan(input: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
+    // The merge demotes the primary on purpose, and reopens the group if it cannot finish.
+    if input.group.is_closing {
+        return FailoverPlan::default();
+    }
     let facts = Facts::new(input, memory, now);
     let mut builder = PlanBuilder::new(&facts);
     steps::host_names::plan(&mut builder);

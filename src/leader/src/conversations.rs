@@ -34,6 +34,7 @@ mod key_scan;
 mod links;
 mod lost_writes;
 mod managers;
+mod merges;
 mod order_authority;
 mod orders;
 mod redis_clusters;
@@ -44,6 +45,7 @@ mod rollout_change;
 mod settings;
 mod settings_survey;
 mod setup_check;
+mod split_cleanup;
 mod start_fence;
 mod visits;
 
@@ -68,15 +70,16 @@ use futures_util::stream::{self, BufferUnordered, Collect, Iter};
 pub use host_names::{locate_host, monitor};
 pub use instance_notes::{RunReports, keep_instance_notes, receive_run_report};
 pub use keepers::watch_keepers;
-pub use key_scan::{ScanConnection, clean_up_batch};
 pub use links::{InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request};
 pub use managers::check_no_foreign_sentinels;
+pub use merges::run_merges;
 pub use order_authority::{OtherClusterSearch, may_send_orders, poll_other_clusters, yield_to_later_generation};
 pub use orders::{JobDone, open_for_orders, run_job};
 pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
 pub use setup_check::check_setup;
+pub use split_cleanup::{ScanConnection, clean_up_batch};
 pub use visits::visit;
 
 /// Maximum number of instances that are queried concurrently.

@@ -16,7 +16,9 @@ mod document;
 mod goals;
 mod instance_changes;
 mod instances;
+mod key_pace;
 mod majority;
+mod merge;
 mod placement;
 mod plan;
 mod regions;
@@ -36,6 +38,11 @@ pub use instance_changes::{
     may_order, unread_users_warning,
 };
 use instance_changes::{group_lines, members_rows, unused_rows};
+pub use key_pace::KeyPace;
+pub use merge::{
+    Convergence, MergeInstance, MergeKey, MergePhase, MergeRow, MergeSurvey, MergeTracker, MergedGroups, Round,
+    RoundVerdict, in_sync_replicas,
+};
 pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan, on_hold_line};
 pub use regions::{
     MemberAccess, StayingGroups, SwitchPlan, TakeoverPlan, check_switch, check_takeover, takeover_blocker,

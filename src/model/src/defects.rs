@@ -79,6 +79,12 @@ listed_enum! {
         JoinsInAFailover,
         /// An instance that has left is not detached when it comes back as a master.
         LeftAndServes,
+        /// A merge that starts over leaves its earlier copies in the target.
+        MergeWithoutPurge,
+        /// A merge does not delete a copied key that clients have deleted since.
+        MergeKeepsDeletedKeys,
+        /// A merge completes although a replica of its target lacks keys.
+        MergeWithoutReplicas,
         /// A replica that is to leave never does.
         LeavingForgotten,
         /// A primary that comes back with an old snapshot stays the primary.

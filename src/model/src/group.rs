@@ -102,6 +102,9 @@ pub struct Group {
     /// `cfgserver run` has started an instance. See [`Group::is_under_run`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_supervised: bool,
+    /// A merge is taking the primary out of service. Until that ends, the planner leaves the group alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_closing: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub notes: Arc<InstanceNotes>,
     /// The lines of its Sentinels' configuration that must be settled before mode `manage`, which clears them.

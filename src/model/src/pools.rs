@@ -8,6 +8,7 @@ mod clients;
 mod differences;
 mod joined;
 mod lazy;
+mod merge;
 mod name;
 mod pool;
 mod read_eligibility;
@@ -21,6 +22,7 @@ pub use clients::{AllowlistError, ClientRange, ClientRangeError, ClientRights, P
 pub use differences::differences;
 pub use joined::{JoinedPair, JoinedPoolsRecord, StreamCheck};
 pub use lazy::Lazy;
+pub use merge::{DesiredMerge, GroupAlias, Merge, MergeStage, MergeWriter};
 pub use name::{PoolName, PoolNameError, ServerName, ServerNameError};
 pub use pool::{KeyOwner, Pool, PoolConfig, PoolConfigError, PoolServer, ReadRules};
 pub use read_eligibility::{ReadEligibility, read_eligibility};

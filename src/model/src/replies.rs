@@ -25,5 +25,5 @@ pub use refusal::{
     ConnectionRefusal, is_access_error, is_maxclients_error, is_not_ready_error, is_oom_error, is_permission_error,
     is_temporary_error, with_rename_hint,
 };
-pub use slots::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
+pub use slots::{missing_libraries, parse_keys, parse_libraries, parse_migrations, parse_slot_stats, reply_as_u64};
 pub use watchers::{SentinelSubscriber, sentinel_subscribers};

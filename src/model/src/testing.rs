@@ -70,6 +70,7 @@ pub fn group() -> Group {
         durability: None,
         failed_rewrites: BTreeMap::new(),
         is_supervised: false,
+        is_closing: false,
         noticed_lines: BTreeSet::new(),
         notes: Default::default(),
         version: 1,

@@ -13,3 +13,12 @@ pub use phrases::{
     format_loss, format_loss_with_verdict, format_size_progress, truncate, until,
 };
 pub use spelling::closest;
+
+/// How many bytes [`quoted_bytes`] shows.
+pub const BYTES_SHOWN: usize = 60;
+
+/// Formats the first bytes of a key or value as a quoted, escaped string.
+pub fn quoted_bytes(bytes: &[u8]) -> String {
+    let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
+    format!("\"{}{more}\"", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
+}

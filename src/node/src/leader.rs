@@ -43,6 +43,7 @@ use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, OrderLinks, RunReports};
 use cfgserver_leader::leadership::TermVotes;
 use cfgserver_maintenance::credentials::CredentialsProgress;
+use cfgserver_maintenance::planned_work::MergeTracker;
 use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Instant, NodeId};
 use cfgserver_protocol::WriteError;
@@ -92,6 +93,7 @@ struct LeaderState {
     former_clients: Mutex<FormerClients>,
     credentials_progress: Mutex<CredentialsProgress>,
     run_reports: Mutex<RunReports>,
+    merges: Mutex<MergeTracker>,
     /// The addresses of the nodes that are registered by host name, while a host is drained.
     named_nodes: Mutex<BTreeMap<NodeId, Vec<IpAddr>>>,
     /// Number of in-flight orders.
@@ -129,6 +131,7 @@ impl LeaderService {
             former_clients: Mutex::default(),
             credentials_progress: Mutex::default(),
             run_reports: Mutex::default(),
+            merges: Mutex::default(),
             named_nodes: Mutex::default(),
             orders: AtomicUsize::new(0),
         });
@@ -138,7 +141,8 @@ impl LeaderService {
             LeaderRequestQueue::new("other maintenance operations are being checked: try again");
         let (queries, queries_asked) = LeaderRequestQueue::new("too many concurrent requests for settings: try again");
         let (passwords, passwords_asked) = LeaderRequestQueue::new("other passwords are being changed: try again");
-        let services: [(&'static str, BoxFuture<'static, ()>); 15] = [
+        let services: [(&'static str, BoxFuture<'static, ()>); 16] = [
+            ("merges", Box::pin(services::run_merges(shared.clone()))),
             ("credentials", Box::pin(services::keep_credentials(shared.clone()))),
             ("instance-notes", Box::pin(services::keep_instance_notes(shared.clone()))),
             ("passwords", Box::pin(services::change_passwords(shared.clone(), passwords_asked))),

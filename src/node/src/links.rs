@@ -33,4 +33,4 @@ pub use query_link::QueryLink;
 pub use sentinels::{find_sentinels, is_sentinel};
 pub use settings_link::SettingsLink;
 pub use stale_connections::stale_leader_connections;
-pub use transport::{Pipeline, Transport, call, with_timeout};
+pub use transport::{DataTarget, Pipeline, Transport, call, with_timeout};

@@ -85,7 +85,7 @@ pub(super) async fn sync_with_leader(board: Arc<Board>, handle: RaftHandle, node
                 is_first = false;
             }
         }
-        let is_urgent = lock(&board.known_proxies).has_agents() || board.state().splits().next().is_some();
+        let is_urgent = lock(&board.known_proxies).has_agents() || board.state().reshaped_pools().next().is_some();
         let is_due = asked_at.is_none_or(|at| is_urgent || clock.now().since(at) >= IDLE_POLL_INTERVAL_MS);
         if knows_ours && is_due {
             asked_at = Some(clock.now());

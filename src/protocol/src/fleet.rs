@@ -151,7 +151,13 @@ pub struct FleetRequest {
     /// stay in both halves.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_foreign_keys: bool,
-    /// Proxies that a split does not wait for.
+    /// Whether to merge groups although they hold keys that the pool maps elsewhere. Such keys are dropped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drop_foreign_keys: bool,
+    /// How long a merge may pause writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_pause_ms: Option<DurationMs>,
+    /// Proxies that a split or a merge does not wait for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_proxy: Vec<String>,
     /// Pools whose keys are replaced when they are joined.

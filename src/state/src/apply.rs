@@ -18,8 +18,9 @@ use crate::halves::{self, HALVES_LEVEL};
 use crate::inherit::{self, AffectedGroups};
 use crate::{
     AppliedGroup, ApplyOutput, Command, CommandOutcome, DirtyRecords, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Rejection,
-    Rollout, State, bridges, credentials, durability, failover, fleet, groups, history, hosts, invariants, lost_writes,
-    migration, nodes, order_authority, other_addresses, outside, planned, reads, relocate, restored, rollout, users,
+    Rollout, State, aliases, bridges, credentials, durability, failover, fleet, groups, history, hosts, invariants,
+    lost_writes, migration, nodes, order_authority, other_addresses, outside, planned, reads, relocate, restored,
+    rollout, users,
 };
 
 /// Applies one committed entry to `state`. Never panics: an invalid entry yields a rejection and
@@ -52,7 +53,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> ApplyOutput {
     // Publish pool events last, so that a client that fetches the topology on such an event has already received the
     // switches that caused it.
     let pools = touched.pools.iter().filter_map(|name| state.pool(name.as_str()));
-    events.extend(pools.flat_map(|pool| pool_events(&before, pool)));
+    events.extend(pools.flat_map(|pool| pool_events(&before, state, pool)));
     if changed && result.is_ok() {
         history::record(&before, state, &events, entry, &mut touched);
     }
@@ -242,10 +243,10 @@ impl<'a> ApplyContext<'a> {
         Ok(group.as_ref().clone())
     }
 
-    /// Returns a copy of the group if its version is still `on` and it has no open failover.
+    /// Returns a copy of the group if its version is still `on`, and neither a failover nor a merge is changing its primary.
     pub(super) fn idle_group(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
         let group = self.group_at_version(id, on)?;
-        if group.failover.is_some() { Err(Rejection::InProgress) } else { Ok(group) }
+        if group.failover.is_some() || group.is_closing { Err(Rejection::InProgress) } else { Ok(group) }
     }
 
     /// Returns the group and its open failover, if the version is still `on` and the failover has
@@ -320,7 +321,8 @@ impl<'a> ApplyContext<'a> {
         }
     }
 
-    pub(super) fn put_pool(&mut self, pool: Pool) {
+    pub(super) fn put_pool(&mut self, mut pool: Pool) {
+        aliases::follow_servers(self.state, &mut pool, self.revision);
         let before = self.state.pool(pool.name.as_str()).cloned();
         for pool in before.as_deref().into_iter().chain([&pool]) {
             self.pass_on(pool);

@@ -454,6 +454,7 @@ impl Command {
             Self::RedisCluster { change, .. } => Some(change.level()),
             Self::ApplyFleet { change } => Some(change.level()),
             Self::Planned { change: PlannedWorkChange::Drain(new) } if new.until_undrain => Some(UNTIL_UNDRAIN_LEVEL),
+            Self::Planned { change: PlannedWorkChange::Merge { .. } } => Some(crate::MERGES_LEVEL),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {
                 settings.iter().map(settings::level).max()
             }

@@ -4,8 +4,8 @@
 use cfgserver_model::pools::Pool;
 use cfgserver_model::{Event, EventKind, Group, Revision};
 
-use crate::State;
 use crate::apply::primary_of;
+use crate::{State, aliases};
 
 /// Returns the events that bring a subscriber from `before` to `after`: first those of groups, then
 /// new pool versions.
@@ -15,16 +15,16 @@ use crate::apply::primary_of;
 /// since a client may know them from an earlier group. Removed names are not reported.
 pub fn catch_up_events(before: &State, after: &State) -> Vec<Event> {
     let switches = after.groups().filter_map(|group| switch_between(before, group));
-    let pools = after.pools().flat_map(|pool| pool_events(before, pool));
+    let pools = after.pools().flat_map(|pool| pool_events(before, after, pool));
     switches.chain(pools).collect()
 }
 
-/// Returns the events for a pool whose version or set of read replicas has changed.
-pub(super) fn pool_events(before: &State, pool: &Pool) -> Vec<Event> {
+/// Returns the events for a pool whose aliases, version or set of read replicas has changed.
+pub(super) fn pool_events(before: &State, after: &State, pool: &Pool) -> Vec<Event> {
     let (pool_before, name) = (before.pool(pool.name.as_str()), &pool.name);
     let (version, reads) = (pool.version, pool.readable.version);
     let event = |revision: Revision, kind| Event { revision: Some(revision), group: None, kind };
-    let mut events = Vec::new();
+    let mut events = aliases::switch_events(before, after, pool);
     if pool_before.is_none_or(|before| before.version != version) {
         let pool = name.as_str().into();
         events.push(event(version, EventKind::Topology { pool, version }));
@@ -37,7 +37,7 @@ pub(super) fn pool_events(before: &State, pool: &Pool) -> Vec<Event> {
 }
 
 fn switch_between(before: &State, group: &Group) -> Option<Event> {
-    let kind = match before.group_named(group.name.as_str()) {
+    let kind = match before.listed_group(group.name.as_str()) {
         Some(old) if old.primary == group.primary => return None,
         Some(old) => EventKind::Switch { group: group.name.clone(), from: old.primary, to: group.primary },
         None => EventKind::Monitor { primary: primary_of(group), quorum: group.config.quorum },

@@ -309,7 +309,9 @@ pub(super) fn switch(
     // Publish the switch under the new names of pending splits too: clients may already use them for this group.
     let is_still_part = |split: &Split| split.is_pending() && split.from == group.name && !leaves(split);
     let parts = change.state.splits().filter(|(_, _, split)| is_still_part(split));
-    for name in parts.map(|(_, name, _)| name.clone()).collect::<Vec<_>>() {
+    // An alias gets its event with the pool's.
+    let names = parts.filter(|(pool, name, _)| !pool.aliases.contains_key(*name)).map(|(_, name, _)| name.clone());
+    for name in names.collect::<Vec<_>>() {
         change.emit(group.id, EventKind::Switch { group: name, from, to });
     }
 }

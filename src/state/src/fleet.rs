@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::pools::{Pool, PoolConfig, PoolName, Split};
+use cfgserver_model::pools::{DesiredMerge, Pool, PoolConfig, PoolName, Split};
 use cfgserver_model::{
     Address, GroupName, HostName, RedisClusterName, RequestedBy, Revision, RunId, Setting, SettingOverrides, Timestamp,
     settings,
@@ -15,8 +15,8 @@ use super::redis_clusters::{self, AppliedRedisCluster};
 use crate::apply::ApplyContext;
 use crate::inherit::AffectedGroups;
 use crate::{
-    BASE_LEVEL, CREDENTIALS_LEVEL, CredentialsUpdates, DesiredMembers, Rejection, RolloutOptions, ZoneCache,
-    credentials, groups, hosts, members, reads, rollout, splits,
+    BASE_LEVEL, CREDENTIALS_LEVEL, CredentialsUpdates, DesiredMembers, MERGES_LEVEL, Rejection, RolloutOptions,
+    ZoneCache, credentials, groups, hosts, members, merges, reads, rollout, splits,
 };
 
 /// All changes of one `apply`. Each object carries the revision it was planned on, so that
@@ -32,6 +32,9 @@ pub struct FleetChange {
     /// Per pool, the splits to start, by the name of the new group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: BTreeMap<PoolName, BTreeMap<GroupName, Split>>,
+    /// Per pool, the merges to start or change, by the name of the group that gives up its keys. `None` withdraws a merge.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub merges: BTreeMap<PoolName, BTreeMap<GroupName, Option<DesiredMerge>>>,
     /// Settings that the groups of pools inherit from now on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pool_settings: BTreeMap<PoolName, SettingOverrides>,
@@ -77,7 +80,8 @@ impl FleetChange {
         let settings = own.flat_map(|own| &own.settings).chain(changed);
         let clusters = self.redis_clusters.values().map(AppliedRedisCluster::level);
         let credentials = self.credentials.values().map(|_| CREDENTIALS_LEVEL);
-        settings.map(settings::level).chain(clusters).chain(credentials).fold(BASE_LEVEL, u32::max)
+        let merges = self.merges.values().map(|_| MERGES_LEVEL);
+        settings.map(settings::level).chain(clusters).chain(credentials).chain(merges).fold(BASE_LEVEL, u32::max)
     }
 }
 
@@ -181,6 +185,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Resu
         groups,
         pools,
         splits: new_splits,
+        merges: wanted_merges,
         pool_settings,
         settings,
         removed,
@@ -196,10 +201,14 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Resu
         groups::create_from_instances(change, name, group)?;
     }
     for (name, pool) in pools {
+        merges::follow_config(change, name, pool.config.as_deref())?;
         put_pool(change, name, pool)?;
     }
     for (name, new) in new_splits {
         splits::begin(change, name, new)?;
+    }
+    for (name, wanted) in wanted_merges {
+        merges::want(change, name, wanted)?;
     }
     for (name, own) in pool_settings {
         let pool = change.state.pool(name.as_str()).ok_or(Rejection::Moved)?;
@@ -249,6 +258,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &FleetChange) -> Resu
     if let Some(wanted) = rollout {
         rollout::begin(change, wanted);
     }
+    merges::check(change.state)?;
     credentials::apply(change, updates)
 }
 

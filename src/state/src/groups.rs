@@ -38,7 +38,7 @@ pub(super) fn monitor(
         let same = wanted.same_as(&group.monitored) || wanted.same_as(&current);
         return if same { Ok(()) } else { Err(Rejection::DuplicateName) };
     }
-    if change.state.group_before_split(name.as_str()).is_some() {
+    if change.state.group_standing_in_for(name.as_str()).is_some() {
         return Err(Rejection::DuplicateName);
     }
     release_quarantined(change, wanted.address)?;
@@ -58,7 +58,9 @@ pub(super) fn create_from_instances(
     wanted: &NewGroup,
 ) -> Result<(), Rejection> {
     let known = change.state.group_named(name.as_str()).cloned();
-    if known.as_ref().is_some_and(|known| !known.unproven) || change.state.group_before_split(name.as_str()).is_some() {
+    if known.as_ref().is_some_and(|known| !known.unproven)
+        || change.state.group_standing_in_for(name.as_str()).is_some()
+    {
         return Err(Rejection::Moved);
     }
     let member = |(address, run_id): &(Address, Option<RunId>)| {
@@ -186,6 +188,7 @@ pub(super) fn create(
         durability: None,
         failed_rewrites: BTreeMap::new(),
         is_supervised: false,
+        is_closing: false,
         noticed_lines: BTreeSet::new(),
         notes: Arc::default(),
         version: change.revision,

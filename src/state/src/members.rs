@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{ApplyContext, replica_of};
 use crate::splits::SPLITS_LEVEL;
-use crate::{NAMES_LEVEL, Rejection, halves, hosts, splits};
+use crate::{NAMES_LEVEL, Rejection, halves, hosts, merges, splits};
 
 /// A group with at least this many instances may not shrink below it.
 const INSTANCES_MIN: usize = 2;
@@ -147,6 +147,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, id: GroupId, wanted: &Members
             if group.failover.as_ref().is_some_and(|open| open.twin.is_some() && open.is_undecided()) {
                 return Err(Rejection::InProgress);
             }
+            merges::cancel(change, &group.name);
             let parted = splits::cancel(change, &group);
             membership.leaving = parted.into_iter().filter(|address| group.members.contains_key(address)).collect();
             membership.held = None;
@@ -222,7 +223,13 @@ pub(super) fn want(change: &mut ApplyContext<'_>, group: &Group, new: &DesiredMe
 /// not discovered as a replica.
 fn drop_joining(change: &ApplyContext<'_>, membership: &mut Membership, dropped: BTreeMap<Address, JoiningInstance>) {
     for (address, joining) in dropped {
-        let former = FormerMember { run_id: Some(joining.run_id), lineage: None, was_member: false, at: change.now() };
+        let former = FormerMember {
+            run_id: Some(joining.run_id),
+            lineage: None,
+            was_member: false,
+            was_merged: false,
+            at: change.now(),
+        };
         membership.left.insert(address, former);
     }
 }
@@ -258,5 +265,11 @@ fn leave(
         abort.replicas.remove(&address);
     }
     change.put(group);
-    Ok(FormerMember { run_id: member.run_id, lineage: member.lineage, was_member: true, at: change.now() })
+    Ok(FormerMember {
+        run_id: member.run_id,
+        lineage: member.lineage,
+        was_member: true,
+        was_merged: false,
+        at: change.now(),
+    })
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::redis_clusters::{self, ShardGoalUpdates};
 use crate::apply::ApplyContext;
-use crate::{MembersChange, Regions, Rejection, SplitChange, members, splits};
+use crate::{MembersChange, MergeStep, Regions, Rejection, SplitChange, members, merges, splits};
 
 /// Feature level from which nodes store [`Drain::until_undrain`].
 pub const UNTIL_UNDRAIN_LEVEL: u32 = 12;
@@ -69,6 +69,15 @@ pub enum PlannedWorkChange {
         /// The name of the new group.
         group: GroupName,
         change: SplitChange,
+    },
+    /// Advances a merge, which moves the servers of a group to another group.
+    Merge {
+        pool: PoolName,
+        /// The group that gives up its keys.
+        group: GroupName,
+        /// Version of the merge that this was planned on.
+        on: Revision,
+        step: MergeStep,
     },
     /// Removes a drain's record, because it is complete or an operator abandons it.
     ForgetDrain {
@@ -191,6 +200,7 @@ pub(super) fn apply(change: &mut ApplyContext<'_>, wanted: &PlannedWorkChange) -
             change.mark_changed();
         }
         PlannedWorkChange::Split { pool, group, change: wanted } => splits::apply(change, pool, group, wanted)?,
+        PlannedWorkChange::Merge { pool, group, on, step } => merges::apply(change, (pool, group), *on, step)?,
         PlannedWorkChange::Members { group, change: wanted } => members::apply(change, *group, wanted)?,
         PlannedWorkChange::ForgetDrain { host, on } => {
             drain(change, *host, *on)?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::access::{User, Users};
-use cfgserver_model::pools::{JoinedPoolsRecord, Pool, PoolName, Split};
+use cfgserver_model::pools::{JoinedPoolsRecord, Merge, Pool, PoolName, Split};
 use cfgserver_model::{
     Address, ClockReading, ClusterId, DesiredPrimary, Drain, Group, GroupConfig, GroupId, GroupName, InitialDefaults,
     Membership, Node, NodeId, NodeRole, OrderAuthority, PlannedWorkMode, RedisCluster, RedisClusterConfig,
@@ -63,8 +63,9 @@ pub struct State {
     replids: GroupsById,
     moves: OrdSet<(Revision, GroupId)>,
     wishes: OrdSet<GroupId>,
-    // An index, derived from `pools`.
-    splitting: OrdSet<PoolName>,
+    // Indexes, derived from `pools`: those with splits or merges, and the pool of each alias.
+    reshaped: OrdSet<PoolName>,
+    aliases: OrdMap<GroupName, PoolName>,
 }
 
 /// The cluster-wide part of the replicated state, stored as one record.
@@ -351,7 +352,8 @@ impl State {
             replids: _,
             moves: _,
             wishes: _,
-            splitting: _,
+            reshaped: _,
+            aliases: _,
         } = self;
         DirtyRecords {
             groups: groups.keys().copied().collect(),
@@ -637,12 +639,26 @@ impl State {
 
     /// Returns all splits in progress, each with its pool and the name of the new group.
     pub fn splits(&self) -> impl Iterator<Item = (&Arc<Pool>, &GroupName, &Split)> {
-        let pools = self.splitting.iter().filter_map(|name| self.pool(name.as_str()));
-        pools.flat_map(|pool| pool.splits.iter().map(move |(name, split)| (pool, name, split)))
+        self.reshaped_pools().flat_map(|pool| pool.splits.iter().map(move |(name, split)| (pool, name, split)))
+    }
+
+    /// Returns the pools that have a split or a merge in progress.
+    pub fn reshaped_pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
+        self.reshaped.iter().filter_map(|name| self.pool(name.as_str()))
+    }
+
+    /// Returns the names of all merged groups that still answer.
+    pub(crate) fn alias_names(&self) -> impl Iterator<Item = &GroupName> {
+        self.aliases.keys()
+    }
+
+    pub(crate) fn pool_with_alias(&self, name: &str) -> Option<&Arc<Pool>> {
+        self.pool(self.aliases.get(name)?.as_str())
     }
 
     pub(crate) fn put_pool(&mut self, pool: Pool) {
         self.take_pool(&pool.name);
+        self.aliases.extend(pool.aliases.keys().map(|alias| (alias.clone(), pool.name.clone())));
         for server in &pool.config.servers {
             let mut pools = self.pools_of.get(&server.group).cloned().unwrap_or_default();
             if let Err(place) = pools.binary_search(&pool.name) {
@@ -655,7 +671,10 @@ impl State {
 
     pub(crate) fn take_pool(&mut self, name: &PoolName) -> Option<Arc<Pool>> {
         let pool = self.pools.remove(name)?;
-        self.splitting.remove(name);
+        self.reshaped.remove(name);
+        for alias in pool.aliases.keys() {
+            self.aliases.remove(alias);
+        }
         for server in &pool.config.servers {
             let Some(mut pools) = self.pools_of.get(&server.group).cloned() else {
                 continue;
@@ -670,13 +689,12 @@ impl State {
         Some(pool)
     }
 
-    /// Stores a pool whose server list is unchanged, so that the index of pools by group stays
-    /// valid.
+    /// Stores a pool whose servers and aliases are unchanged, so that their indexes stay valid.
     pub(crate) fn replace_pool(&mut self, pool: Pool) {
-        if pool.splits.is_empty() {
-            self.splitting.remove(&pool.name);
+        if pool.splits.is_empty() && !pool.merges.values().any(Merge::is_active) {
+            self.reshaped.remove(&pool.name);
         } else {
-            self.splitting.insert(pool.name.clone());
+            self.reshaped.insert(pool.name.clone());
         }
         self.pools.insert(pool.name.clone(), Arc::new(pool));
     }

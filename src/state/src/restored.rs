@@ -106,6 +106,7 @@ impl State {
                 failover: None,
                 outage: None,
                 wish: None,
+                is_closing: false,
                 // The primary in the restored state may have been replaced since, so it must be observed again.
                 unproven: group.primary_member().is_some_and(|member| member.run_id.is_some()),
                 version: revision,

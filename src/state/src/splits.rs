@@ -156,7 +156,13 @@ pub(super) fn cut_over(
     change.put(group.clone());
     let mut membership =
         change.state.membership(group.id).map_or_else(Membership::default, |known| known.as_ref().clone());
-    let left = FormerMember { run_id: failover.old_run_id.clone(), lineage, was_member: true, at: change.now() };
+    let left = FormerMember {
+        run_id: failover.old_run_id.clone(),
+        lineage,
+        was_member: true,
+        was_merged: false,
+        at: change.now(),
+    };
     membership.left.insert(former, left);
     change.put_membership(group.id, membership);
 

@@ -22,6 +22,7 @@ impl State {
                 weight: if part_of.is_some() { 0 } else { server.weight },
                 part_of,
                 group: server.group.clone(),
+                alias: Some(pool.announced_group(server)).filter(|name| **name != server.group).cloned(),
                 ip: primary.ip,
                 port: primary.port,
             })

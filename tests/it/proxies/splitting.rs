@@ -99,7 +99,7 @@ impl Writer {
     }
 }
 
-fn connect(nodes: &[u16], group: &str) -> Option<Client> {
+pub(super) fn connect(nodes: &[u16], group: &str) -> Option<Client> {
     let primary = nodes.iter().find_map(|node| {
         let mut client = Client::connect(*node).ok()?;
         let reply = client.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", group]).ok()?;

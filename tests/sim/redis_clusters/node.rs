@@ -10,6 +10,7 @@ use cfgserver_leader::conversations::{
     ClusterWatch, FormerClients, LeaderContext, LeaderObservations, OrderLinks, RunReports,
 };
 use cfgserver_maintenance::credentials::CredentialsProgress;
+use cfgserver_maintenance::planned_work::MergeTracker;
 use cfgserver_maintenance::planned_work::{PlannedStep, PlannedWorkReconciler};
 use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
@@ -45,6 +46,7 @@ pub(super) struct Context {
     settings: Mutex<SettingsCache>,
     credentials_progress: Mutex<CredentialsProgress>,
     run_reports: Mutex<RunReports>,
+    merges: Mutex<MergeTracker>,
     keepers: Mutex<KeeperRegistry>,
     former_clients: Mutex<FormerClients>,
     redis_clusters: Mutex<ObservedClusters>,
@@ -77,6 +79,7 @@ impl Sim {
             settings: Mutex::default(),
             credentials_progress: Mutex::default(),
             run_reports: Mutex::default(),
+            merges: Mutex::default(),
             keepers: Mutex::default(),
             former_clients: Mutex::default(),
             redis_clusters: Mutex::default(),
@@ -222,6 +225,10 @@ impl LeaderContext for Context {
 
     fn credentials_progress(&self) -> Guard<'_, CredentialsProgress> {
         lock(&self.credentials_progress)
+    }
+
+    fn merges(&self) -> Guard<'_, MergeTracker> {
+        lock(&self.merges)
     }
 
     fn run_reports(&self) -> Guard<'_, RunReports> {

@@ -131,6 +131,7 @@ fn apply_first(state: &State, request: &str) -> Command {
         joining_instances: &JoiningInstances::new(),
         data: &|_| JoinRequirements::default(),
         samples: &BTreeMap::new(),
+        merges: &BTreeMap::new(),
         agentless_proxies: &|_| BTreeMap::new(),
         forks: &|_| BTreeMap::new(),
         ejecting_proxies: &|_| Vec::new(),

@@ -261,7 +261,7 @@ impl TrackedPools {
         let obstacle = |server: &TopologyServer| {
             fork.obstacle(ServerShape {
                 name: server.name.as_str(),
-                group: server.group.as_str(),
+                group: server.announced_group().as_str(),
                 weight: server.weight,
                 is_part: server.part_of.is_some(),
             })
@@ -429,7 +429,7 @@ pub(super) fn check_key_moves(
         return Err(TopologyBlocker::AwaitingLookups);
     }
     let leads_to = |server: &RingSpecServer, other: &TopologyServer| match kind {
-        ProxyKind::Netease => server.name == other.group.as_str(),
+        ProxyKind::Netease => server.name == other.announced_group().as_str(),
         ProxyKind::Nutcracker | ProxyKind::Bdrp => {
             match (places.get(&server.name), table.members.get(other.group.as_str())) {
                 (Some(ServerEndpoint::Resolved(addresses)), Some(members)) => {

@@ -61,8 +61,8 @@ pub(super) fn parse_duration_arg(word: &[u8]) -> Result<DurationMs, Reply> {
 }
 
 fn of_group_or_host(view: &View<'_>, name: &[u8], show: StatusRenderer) -> Result<Effect, Reply> {
-    // The new group of a pending split does not exist yet, so use the group that it is split from.
-    let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
+    // The new group of a pending split does not exist yet, and a merged one no longer does.
+    let before = || view.state.group_standing_in_for(std::str::from_utf8(name).ok()?).cloned();
     let Some(group) = group_named(view, name).or_else(before) else {
         let host = ip_address(name).ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
         return Ok(of_host(view, host, show));
@@ -204,6 +204,7 @@ fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: StatusRen
         for splits in [&mut status.splits, &mut status.unsure] {
             splits.retain(|row| is_meant(&row.from) || is_meant(&row.group));
         }
+        status.merges.retain(|row| is_meant(&row.group) || is_meant(&row.into));
         show(&status, wall)
     };
     // Only the leader knows whether a former member is detached, and whether all nodes of a Redis Cluster have forgotten a replaced node.

@@ -209,14 +209,14 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
         let seen = |group: &Arc<Group>| view.knowledge.sighting(group.id, group.primary);
         // BDRP applies every address that it reads, even over a newer one from its agent, and keeps its own for an omitted group.
         let may_be_stale = view.node.cut_off && layout == InfoLayout::SentinelAwareProxies;
-        let announced = |group: &Arc<Group>| {
-            let group = view.as_announced(group);
+        let announced = |group: Arc<Group>| {
+            let group = view.as_announced(&group);
             if may_be_stale && seen(&group).is_some_and(|primary| primary.verdict.is_down()) {
                 return without_address(&group);
             }
             group
         };
-        let groups = Vec::from_iter(view.state.groups_by_name().map(announced));
+        let groups = Vec::from_iter(view.state.listed_groups().map(announced));
         let groups = groups.iter().map(|group| (group.as_ref(), seen(group)));
         let nodes = view.other_nodes().count() + 1;
         Arc::new(GroupLines::new(groups, nodes, layout, view.naming(listener_mode)))

@@ -136,7 +136,7 @@ impl SentAddresses {
     pub(super) fn record_list_sent(&mut self, state: &State) {
         self.base = Some(state.revision());
         self.names.retain(|name, known| {
-            if state.group_named(name.as_str()).is_some() {
+            if state.listed_group(name.as_str()).is_some() {
                 known.answer = None;
             }
             known.asked || known.answer.is_some()
@@ -283,7 +283,7 @@ impl SentAddresses {
         let spared_before = self.sure != self.settled;
         let mut spared = false;
         let mut switches = Vec::new();
-        for group in state.moved_since(settled) {
+        for group in state.listed_groups_moved_since(settled) {
             let (known, to) = (self.known(state, &group.name), group.primary_endpoint(self.naming(state)));
             if known.is_none() && !self.reads_lists(filter) {
                 continue;
@@ -317,7 +317,7 @@ impl SentAddresses {
             return Some(answer);
         }
         let revision = self.base?;
-        let group = state.group_named(name.as_str())?;
+        let group = state.listed_group(name.as_str())?;
         // A group keeps no history of its outside addresses.
         if self.is_outside && group.version > revision && group.primary_changed_at() <= revision {
             return None;
@@ -350,7 +350,7 @@ impl SentAddresses {
 
     fn forget(&mut self, state: &State) {
         if self.names.len() > state.group_count() + GROUPLESS_NAMES_MAX {
-            self.names.retain(|name, _| state.group_named(name.as_str()).is_some());
+            self.names.retain(|name, _| state.listed_group(name.as_str()).is_some());
         }
     }
 }

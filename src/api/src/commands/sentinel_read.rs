@@ -51,10 +51,10 @@ pub(super) fn master(session: &Session, view: &View<'_>, group: Option<&Group>) 
 pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
     let (listener_mode, protocol) = (session.listener_mode(), session.protocol());
     let encoded = || {
-        let groups: Vec<_> = view.state.groups_by_name().collect();
+        let groups: Vec<_> = view.state.listed_groups().collect();
         let mut out = BytesMut::with_capacity(groups.len() * ENTRY_BYTES);
         let entries = groups
-            .into_iter()
+            .iter()
             .map(|group| primary_entry(view, listener_mode, &view.as_announced(group), FieldSelection::NonDefault));
         encode_each(entries, protocol, &mut out);
         out.freeze()
@@ -278,10 +278,10 @@ pub(super) fn known_group(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Re
     group_named(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
 }
 
-/// Resolves a group name for clients. The name of a part that has not been split off yet resolves
-/// to its source group.
+/// Resolves a group name for clients. The name of a merged group resolves to the group that has its keys, and so does that
+/// of a part that has not been split off yet.
 pub(super) fn resolve_group(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
-    let group = group_named(view, name).or_else(|| {
+    let group = view.state.listed_group(std::str::from_utf8(name).ok()?).or_else(|| {
         let name = GroupName::new(name).ok()?;
         let group = Group::clone(view.state.group_before_split(name.as_str())?);
         Some(Arc::new(Group { name, ..group }))

@@ -167,7 +167,8 @@ fn waiting_work(sources: &StatusInput<'_>, changing: &BTreeSet<GroupId>) -> Opti
 fn changing(state: &State) -> BTreeSet<GroupId> {
     let members = state.memberships().filter(|(_, membership)| membership.is_active());
     let parting = state.splits().filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
-    let groups = members.map(|(id, _)| *id).chain(parting.map(|group| group.id));
+    let merging = state.merges().filter_map(|(_, source, _)| state.group_named(source.as_str()));
+    let groups = members.map(|(id, _)| *id).chain(parting.chain(merging).map(|group| group.id));
     let wishes = state.placement_goals().map(|(group, _)| group.id);
     groups.chain(wishes).collect()
 }

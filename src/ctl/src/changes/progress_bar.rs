@@ -37,6 +37,7 @@ pub(super) enum ProgressUnit {
     Primaries,
     /// The total is unknown.
     Keys,
+    CopiedKeys,
 }
 
 /// How much of the work is done.
@@ -59,6 +60,7 @@ impl Progress {
         let cleaning = status.splits.iter().filter(|row| row.phase == SplitPhase::Cleaning);
         let drains = status.drains.iter().filter(|row| row.phase != DrainPhase::Ready && row.left > 0);
         sum(ProgressUnit::Bytes, &mut slots.chain(copies))
+            .or_else(|| sum(ProgressUnit::CopiedKeys, &mut status.merges.iter().map(|row| (row.keys_copied, row.keys))))
             .or_else(|| sum(ProgressUnit::Keys, &mut cleaning.map(|row| (row.keys_seen, 0))))
             .or_else(|| {
                 let mut moved = drains.map(|row| (row.primaries.saturating_sub(row.left), row.primaries.max(row.left)));
@@ -72,6 +74,7 @@ impl ProgressUnit {
         let template = match self {
             Self::Bytes => "[{bar:30}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left",
             Self::Primaries => "[{bar:30}] {pos} of {len} primaries, {per_sec:1}, {eta} left",
+            Self::CopiedKeys => "[{bar:30}] {human_pos} of {human_len} keys, {per_sec:0}, {eta} left",
             Self::Keys => "{spinner} {human_pos} keys checked, {per_sec:0}",
         };
         let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());

@@ -12,17 +12,22 @@ use cfgserver_io::complain;
 use cfgserver_maintenance::fleet::{FleetPlan, FleetPlanLine, FleetRefusal, RefusalCode};
 use cfgserver_maintenance::rollout::SettingsReport;
 use cfgserver_model::text::{count, format_duration};
+use cfgserver_model::{DurationMs, Instant};
 use cfgserver_redis::request;
 use cfgserver_state::RolloutStage;
 
 use super::run::{APPLY_POLL_INTERVAL_MS, APPLY_STALL_TIMEOUT_MS, utc};
 use crate::fleet_file::FleetRequests;
 
+/// Shortest time between two lines with the number of updated instances.
+const PROGRESS_EVERY_MS: DurationMs = 2_000;
+
 /// Waits until the rollout ends, and returns the exit code. Keeps waiting if the leader or the
 /// connected node goes away.
 pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClient, json: bool) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let (mut last, mut answered) = (String::new(), clock.now());
+    let mut progress_at: Option<Instant> = None;
     loop {
         match ask(node).await {
             Ok(report) => {
@@ -33,13 +38,17 @@ pub(super) async fn wait_for_rollout(node: &mut NodeClient, nodes: &ClusterClien
                 };
                 // Compare events without their timestamps, so that a repeated event is printed only once.
                 let key = event(&report).unwrap_or_default();
-                if let Some(line) = line
-                    && key != last
-                    && !json
-                {
-                    say_sanitized(&format!("{line}\n"));
+                let is_progress = report.rollout.as_ref().is_some_and(|rollout| rollout.stage == RolloutStage::Rest);
+                let is_due = !is_progress || progress_at.is_none_or(|at| answered.since(at) >= PROGRESS_EVERY_MS);
+                if key != last && is_due {
+                    if let Some(line) = line
+                        && !json
+                    {
+                        say_sanitized(&format!("{line}\n"));
+                    }
+                    last = key;
+                    progress_at = is_progress.then_some(answered);
                 }
-                last = key;
                 match report.rollout.as_ref().map(|rollout| &rollout.stage) {
                     None | Some(RolloutStage::Done) => return Ok(ended(&report, json)),
                     Some(RolloutStage::Stopped { .. }) => return Ok(EXIT_PENDING),
@@ -75,7 +84,7 @@ fn event(report: &SettingsReport) -> Option<String> {
         RolloutStage::Soaking { first, .. } => {
             Some(format!("soaking group={} for-ms={}", first.group, rollout.wanted.soak_ms))
         }
-        RolloutStage::Rest => Some("rest".to_owned()),
+        RolloutStage::Rest => Some(format!("rest as-wanted={} instances={}", report.as_wanted, report.instances)),
         RolloutStage::Stopped { group, instance, reason } => {
             Some(format!("stopped group={group} instance={instance} reason={reason:?}"))
         }
@@ -95,7 +104,7 @@ fn for_people(report: &SettingsReport) -> Option<String> {
                 format_duration(report.soak_left_ms)
             )
         }
-        RolloutStage::Rest => "Updating the other groups".to_owned(),
+        RolloutStage::Rest => format!("Updating the other groups: {done}"),
         RolloutStage::Stopped { group, instance, reason } => {
             format!("STOPPED  {instance} ({group}) {reason}\n{done}. Fix the cause and apply again.")
         }
@@ -119,12 +128,12 @@ fn ended(report: &SettingsReport, json: bool) -> u8 {
     if report.settings.is_empty() && report.left_alone.is_empty() { EXIT_OK } else { EXIT_PENDING }
 }
 
-/// Returns the groups whose instances the plan changes, including the new groups of splits.
+/// Returns the groups whose instances the plan changes, including the new groups of splits and the groups that merges end.
 pub(super) fn moved_groups(plan: &FleetPlan) -> BTreeSet<String> {
     let moved = plan.changes.iter().filter_map(|change| match change {
-        FleetPlanLine::ChangeInstances { group, .. } | FleetPlanLine::SplitGroup { group, .. } => {
-            Some(group.to_string())
-        }
+        FleetPlanLine::ChangeInstances { group, .. }
+        | FleetPlanLine::SplitGroup { group, .. }
+        | FleetPlanLine::MergeGroup { group, .. } => Some(group.to_string()),
         _ => None,
     });
     moved.collect()

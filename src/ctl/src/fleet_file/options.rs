@@ -51,7 +51,13 @@ pub struct PlanOptions {
     /// When splitting a group, keep keys that belong to another server in both halves
     #[arg(long)]
     pub(super) keep_foreign_keys: bool,
-    /// Do not let a split wait for this proxy, because it is gone or does not use the pool; may be repeated
+    /// When merging groups, drop keys that are in one group but belong to another server
+    #[arg(long)]
+    pub(super) drop_foreign_keys: bool,
+    /// Longest time for which a merge may pause the writes of a group [default: 100ms]
+    #[arg(long = "max-pause", value_name = "TIME", value_parser = pause)]
+    pub(super) max_pause_ms: Option<DurationMs>,
+    /// Do not let a split or merge wait for this proxy, because it is gone or does not use the pool; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
     /// When joining pools, replace this pool's keys in the initial sync; may be repeated
@@ -118,7 +124,9 @@ impl PlanOptions {
         let proxies = self.ignore_proxy.iter().map(|proxy| format!(" {}", shell::option("--ignore-proxy", proxy)));
         let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
         let filled = self.fill.iter().map(|pool| format!(" {}", shell::option("--fill", pool)));
-        let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
+        let drop = self.drop_foreign_keys.then(|| " --drop-foreign-keys".to_owned());
+        let pause = self.max_pause_ms.map(|ms| format!(" --max-pause {ms}ms"));
+        let rest: String = rest.chain(keep).chain(drop).chain(pause).chain(proxies).chain(filled).collect();
         self.only_args() + &rest
     }
 
@@ -129,6 +137,12 @@ impl PlanOptions {
         let text = text.replace(&command, &format!("{command}{options}"));
         nodes.with_node_options(&text)
     }
+}
+
+/// Parses `--max-pause`. A group has no failover while it is paused, so the pause is bounded.
+fn pause(text: &str) -> Result<DurationMs, String> {
+    let ms = parse_duration(text).filter(|ms| (10..=30_000).contains(ms));
+    ms.ok_or_else(|| "expected a time from 10ms to 30s".to_owned())
 }
 
 #[cfg(test)]

@@ -101,6 +101,8 @@ fn request(options: &PlanOptions, parsed: &ParsedFleet) -> FleetRequest {
         overwrite: options.overwrite,
         discard_data: options.discard_data.clone(),
         keep_foreign_keys: options.keep_foreign_keys,
+        drop_foreign_keys: options.drop_foreign_keys,
+        max_pause_ms: options.max_pause_ms,
         ignore_proxy: options.ignore_proxy.clone(),
         beside_sentinels: options.beside_sentinels,
         fill: options.fill.clone(),
@@ -397,7 +399,7 @@ impl FleetRequests for NodeClient {
                 }
                 Ok(plan) => {
                     // A move was cancelled by another operator if its group has kept its previous instances.
-                    let is_move = |name: &str| ["instances", "split"].contains(&name);
+                    let is_move = |name: &str| ["instances", "split", "merge"].contains(&name);
                     let kept = plan.kept.iter().filter(|kept| is_move(&kept.value.name));
                     let mut before = left.take().unwrap_or_default();
                     stayed.extend(self.not_left(&before, &plan).await);
@@ -420,7 +422,7 @@ impl FleetRequests for NodeClient {
                     // because one half lacks a replica until then. The key cleanup can finish in the background.
                     let parts = |status: &PlannedStatus| {
                         let mut splits = status.splits.iter();
-                        splits.any(|split| split.phase != SplitPhase::Cleaning)
+                        splits.any(|split| split.phase != SplitPhase::Cleaning) || !status.merges.is_empty()
                     };
                     let parts = planned.as_ref().is_some_and(parts);
                     let is_detaching = |status: &PlannedStatus| {
@@ -432,8 +434,8 @@ impl FleetRequests for NodeClient {
                     if let Some(status) = planned.as_ref().filter(|_| !json) {
                         progress.show(status, &clock, nodes);
                     }
-                    // A running full resync is not a stall, however long it takes.
-                    if is_late && planned.as_ref().is_some_and(PlannedStatus::has_running_resync) {
+                    // A running copy is not a stall, however long it takes.
+                    if is_late && planned.as_ref().is_some_and(PlannedStatus::is_copying) {
                         since = clock.now();
                         left = Some(plan.unfinished);
                         continue;
@@ -458,6 +460,8 @@ impl FleetRequests for NodeClient {
                             };
                             let mut rows = planned.iter().flat_map(|status| &status.groups);
                             let waits = rows.find(|row| row.group == group.as_str()).and_then(|row| row.waits.first());
+                            let mut merges = planned.iter().flat_map(|status| &status.merges);
+                            let waits = waits.or_else(|| merges.find(|row| row.group == group.as_str())?.waits.first());
                             let why = waits.map_or_else(String::new, |why| format!("{why}: "));
                             nodes.print_error(&format!(
                                 "cfgserver: {group}: {instance} {what}: {why}cfgserver maintenance {}",

@@ -10,7 +10,7 @@ use cfgserver_maintenance::fleet::{
 };
 use cfgserver_maintenance::planned_work::MOVES_AT_ONCE;
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::text::{count, count_with_verb, format_large_size};
+use cfgserver_model::text::{count, count_with_verb, data_size, format_duration, format_large_size};
 use cfgserver_model::{Address, GroupMode, GroupName, ValueChange};
 use cfgserver_protocol::ALLOW_REVERT;
 
@@ -118,7 +118,8 @@ fn changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> Option<String> 
     let is_added =
         |change: &FleetPlanLine| matches!(change, FleetPlanLine::AddGroup { .. } | FleetPlanLine::SplitGroup { .. });
     let added = number(is_added);
-    let removed = number(|change| matches!(change, FleetPlanLine::RemoveGroup { .. }));
+    let removed =
+        number(|change| matches!(change, FleetPlanLine::RemoveGroup { .. } | FleetPlanLine::MergeGroup { .. }));
     let moved = number(|change| matches!(change, FleetPlanLine::ChangeInstances { .. }));
     _ = write!(text, "{} to change, {added} to add, {removed} to remove.", count(moved as u64, "group"));
     Some(text)
@@ -126,6 +127,7 @@ fn changes(plan: &FleetPlan, files: &str, detail: PlanDetail) -> Option<String> 
 
 fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
     let (mut added, mut removed, mut moved, mut parted) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut merged = Vec::new();
     for change in &plan.changes {
         match change {
             FleetPlanLine::AddPool { pool, servers, ring } => {
@@ -188,10 +190,19 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: PlanDetail) {
                 let instances: Vec<String> = instances.iter().map(|instance| format!("   {instance}")).collect();
                 parted.push(format!("{group}   from {from}{}", instances.concat()));
             }
+            FleetPlanLine::MergeGroup { group, into, keys, bytes, .. } => {
+                merged.push(format!("{group}   into {into}   {}, {}", count(*keys, "key"), data_size(*bytes)));
+            }
             FleetPlanLine::RemoveGroup { group } => removed.push(group.to_string()),
         }
     }
-    let all = [('~', moved, ": instances"), ('+', added, ""), ('+', parted, " with their keys"), ('-', removed, "")];
+    let all = [
+        ('~', moved, ": instances"),
+        ('+', added, ""),
+        ('+', parted, " with their keys"),
+        ('-', merged, " merged, with their keys"),
+        ('-', removed, ""),
+    ];
     for (mark, groups, what) in all {
         if !groups.is_empty() {
             let noun = if groups.len() == 1 { "group" } else { "groups" };
@@ -253,12 +264,38 @@ fn put_moves(text: &mut String, plan: &FleetPlan) {
         _ = writeln!(text, "    splits     {groups}, all at once, no writes lost, clients wait up to 0.1 s");
         text.push_str("    proxies    restart twice: for the names, and for the new primaries\n");
     }
+    put_merges(text, plan);
+}
+
+/// Appends the cost of merging groups.
+fn put_merges(text: &mut String, plan: &FleetPlan) {
+    let mut total_bytes = 0;
+    let mut total_ms = 0;
+    let mut pause_ms = None;
+    for change in &plan.changes {
+        if let FleetPlanLine::MergeGroup { bytes, expected_ms, max_pause_ms, .. } = change {
+            total_bytes += bytes;
+            total_ms += expected_ms;
+            pause_ms = pause_ms.max(Some(*max_pause_ms));
+        }
+    }
+    let Some(pause_ms) = pause_ms else { return };
+    _ = writeln!(
+        text,
+        "    merges     {} in about {}, no writes lost, the writes of each group are paused for up to {}",
+        data_size(total_bytes),
+        format_duration(total_ms),
+        format_duration(pause_ms)
+    );
+    text.push_str("    proxies    follow each merge like a switchover\n");
 }
 
 fn put_mind(text: &mut String, plan: &FleetPlan) {
     let mut lines = plan.mind.clone();
     let leaving = plan.changes.iter().map(|change| match change {
-        FleetPlanLine::ChangeInstances { leaving, .. } => leaving.len() as u64,
+        FleetPlanLine::ChangeInstances { leaving, .. } | FleetPlanLine::MergeGroup { instances: leaving, .. } => {
+            leaving.len() as u64
+        }
         _ => 0,
     });
     let leaving: u64 = leaving.sum();

@@ -11,7 +11,7 @@ const NAME_BYTES_MAX: usize = 200;
 
 /// A server entry to add to, or change in, the fleet file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SplitServerEntry {
+pub(crate) struct SplitServerEntry {
     pub(super) name: String,
     pub(super) weight: u32,
     /// The server whose keys this one shares.
@@ -21,6 +21,30 @@ pub(super) struct SplitServerEntry {
     pub(super) group: Option<String>,
     /// Whether the server is already in the pool.
     pub(super) is_existing: bool,
+}
+
+impl SplitServerEntry {
+    /// Returns the entry of an existing server that gets another group.
+    pub(crate) fn moved(server: &TopologyServer, group: Option<String>) -> Self {
+        Self {
+            name: server.name.to_string(),
+            weight: server.weight.max(1),
+            part_of: server.part_of.as_ref().map(ToString::to_string),
+            group,
+            is_existing: true,
+        }
+    }
+
+    /// Formats the entry as a line of the fleet file. `instances` are those of a new group, in quotes.
+    pub(crate) fn line(&self, instances: &[String]) -> String {
+        let part_of = self.part_of.as_ref().map(|whole| format!(", part-of = \"{whole}\"")).unwrap_or_default();
+        let weight = if self.weight == 1 { String::new() } else { format!(", weight = {}", self.weight) };
+        let group = match &self.group {
+            Some(group) => format!("group = \"{group}\""),
+            None => format!("instances = [{}]", instances.join(", ")),
+        };
+        format!("  {{ name = \"{}\"{part_of}{weight}, {group} }},", self.name)
+    }
 }
 
 /// Returns the servers to add or change so that the pool has `times` as many groups. If `server` is
@@ -35,6 +59,9 @@ pub(super) fn more_servers(
     {
         return Err(format!("pool {} has no server {name}", pool.pool));
     }
+    if let Some(entries) = of_merged(pool, times, server) {
+        return Ok(entries);
+    }
     match pool.rules.distribution {
         Distribution::Modula | Distribution::Slot => {
             let servers: Vec<&TopologyServer> = pool.servers.iter().collect();
@@ -45,6 +72,21 @@ pub(super) fn more_servers(
             Err(format!("pool {} distributes keys randomly, so they do not belong to any one server", pool.pool))
         }
     }
+}
+
+/// Splits a pool again after a merge, which has left each group with several servers. These need no new names.
+fn of_merged(pool: &Topology, times: usize, only: Option<&str>) -> Option<Vec<SplitServerEntry>> {
+    let mut groups: BTreeMap<&str, Vec<&TopologyServer>> = BTreeMap::new();
+    for server in &pool.servers {
+        groups.entry(server.group.as_str()).or_default().push(server);
+    }
+    groups.retain(|_, servers| only.is_none_or(|only| servers.iter().any(|server| server.name.as_str() == only)));
+    let is_merged =
+        |servers: &Vec<&TopologyServer>| servers.len() >= times && servers.iter().any(|server| server.alias.is_some());
+    groups
+        .values()
+        .all(is_merged)
+        .then(|| groups.values().flat_map(|servers| regrouped(pool, servers, times)).collect())
 }
 
 /// Splits servers under `modula` or `slot` distribution by repeating the list `times - 1` more
@@ -128,13 +170,8 @@ fn regrouped(pool: &Topology, servers: &[&TopologyServer], times: usize) -> Vec<
     let first = |part: usize| (part * servers.len()).div_ceil(times);
     let moved = servers.iter().enumerate().filter_map(|(place, server)| {
         let part = place * times / servers.len();
-        (part > 0).then(|| SplitServerEntry {
-            group: (place != first(part)).then(|| format!("{}-{}", pool.pool, servers[first(part)].name)),
-            name: server.name.to_string(),
-            weight: server.weight,
-            part_of: None,
-            is_existing: true,
-        })
+        let group = (place != first(part)).then(|| format!("{}-{}", pool.pool, servers[first(part)].name));
+        (part > 0).then(|| SplitServerEntry::moved(server, group))
     });
     moved.collect()
 }
@@ -156,6 +193,7 @@ mod tests {
             weight: *weight,
             part_of: None,
             group: GroupName::new(*group).unwrap(),
+            alias: None,
             ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
             port: 1,
         };

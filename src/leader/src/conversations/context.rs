@@ -9,6 +9,7 @@ use std::time::Duration;
 use cfgserver_failover::planner::Order;
 use cfgserver_maintenance::credentials::CredentialsProgress;
 use cfgserver_maintenance::planned_work::FleetObservations;
+use cfgserver_maintenance::planned_work::MergeTracker;
 use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::Guard;
 use cfgserver_model::pools::PoolName;
@@ -62,6 +63,7 @@ pub trait LeaderContext: Send + Sync {
     fn keepers(&self) -> Guard<'_, KeeperRegistry>;
     fn credentials_progress(&self) -> Guard<'_, CredentialsProgress>;
     fn run_reports(&self) -> Guard<'_, RunReports>;
+    fn merges(&self) -> Guard<'_, MergeTracker>;
     fn former_clients(&self) -> Guard<'_, FormerClients>;
     fn redis_clusters(&self) -> Guard<'_, ObservedClusters>;
     /// Returns the counter of in-flight requests that change instances.

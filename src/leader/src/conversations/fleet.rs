@@ -10,7 +10,7 @@ use cfgserver_maintenance::fleet::{
     self, FleetPlan, FleetPlanInput, GroupSample, InstancePlanInfo, JoinedInstance, NewInstances, ObservedSentinels,
     SeedDiscovery,
 };
-use cfgserver_maintenance::planned_work::JoiningInstances;
+use cfgserver_maintenance::planned_work::{JoiningInstances, MergeSurvey};
 use cfgserver_maintenance::rollout::ObservedSettings;
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::resp::{self, Reply};
@@ -28,7 +28,7 @@ use crate::conversations::checked_change::{AppliedChange, CheckedChange};
 use crate::conversations::rollout::{due_for_settings, read_settings, refresh_settings};
 use crate::conversations::{
     LeaderContext, MAX_CONCURRENT_QUERIES, QUERY_TIMEOUT, admission, all, credentials, host_names, instance_changes,
-    key_scan,
+    key_scan, merges,
 };
 
 /// Maximum age of cached instance settings in small fleets. The age allowed grows with the number
@@ -46,7 +46,7 @@ pub async fn apply_fleet(
     loop {
         let (term, state) = checked.next_check()?;
         let request = &host_names::locate_fleet(context, &state, request).await;
-        let replies = ask(context, &state, request).await;
+        let replies = ask(context, term, &state, request).await;
         let (mut plan, mut change) = make_plan(context, term, &state, request, &replies);
         let lacks_keeper = || fleet::lacks_keeper(&make_plan(context, term, &state, request, &replies).0);
         if fleet::lacks_keeper(&plan) && super::joined::wait_for_keepers(context, lacks_keeper).await {
@@ -88,6 +88,8 @@ struct PlanQueryResults {
     members: instance_changes::JoinQueryResults,
     /// Key samples of the groups that are to be split.
     samples: BTreeMap<GroupName, Result<GroupSample, String>>,
+    /// The surveys of new merges, by the name of the group that gives up its keys.
+    merges: BTreeMap<GroupName, MergeSurvey>,
     /// The Sentinels that monitor each instance.
     sentinels: BTreeMap<Address, ObservedSentinels>,
     /// The settings of the instances of new groups.
@@ -100,7 +102,7 @@ struct PlanQueryResults {
     joined: BTreeMap<Address, Result<JoinedInstance, String>>,
 }
 
-async fn ask(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> PlanQueryResults {
+async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> PlanQueryResults {
     let new = fleet::groups_to_create(state, request);
     let candidates: Vec<_> = new.iter().map(|(group, config)| (group.instances.as_slice(), config)).collect();
     let (admission, mut sentinels) = admission::survey(context, state, &candidates).await;
@@ -116,7 +118,11 @@ async fn ask(context: &dyn LeaderContext, state: &State, request: &FleetRequest)
     let mut members = instance_changes::ask(context, joining).await;
     members.newcomers.append(&mut of_new_groups);
     let seeds = query_seeds(context, state, request).await;
+    let new_merges = fleet::new_merges(state, request);
+    let surveys =
+        new_merges.iter().map(async |groups| (groups.source.name.clone(), merges::survey(context, term, groups).await));
     PlanQueryResults {
+        merges: all(surveys).await,
         cluster_nodes: ask_cluster_nodes(context, state, request, &seeds).await,
         info,
         members,
@@ -173,6 +179,7 @@ fn make_plan(
         joining_instances: &replies.members.newcomers,
         data: &|group| replies.members.data_of(context, group),
         samples: &replies.samples,
+        merges: &replies.merges,
         agentless_proxies: &|pool| context.registry().for_term(term, context.now()).without_agent(pool, context.now()),
         forks: &|pool| context.registry().for_term(term, context.now()).forks(pool),
         ejecting_proxies: &|pool| proxies(&|registry| registry.ejecting(pool)),

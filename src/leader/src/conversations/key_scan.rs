@@ -1,85 +1,21 @@
-//! Scans a primary's keys: a sample before a split, and all of them afterwards, when each half
-//! deletes the other half's keys.
-//!
-//! `cfgserver_maintenance::planned_work` decides which keys are deleted and when a batch is scanned.
+//! Scans and changes the keys of a primary, in batches that its clients can bear.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_maintenance::fleet::GroupSample;
-use cfgserver_maintenance::planned_work::{CleanupBatch, CleanupResult, KeyFate, ScanPosition, key_fate, may_delete};
+use cfgserver_maintenance::planned_work::{KeyPace, ScanPosition};
 use cfgserver_model::replies::{OrderError, keys_per_database};
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Group, InstanceConnectInfo, InstanceInfo, Term};
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, InstanceInfo, Instant, Term};
 use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
-use crate::conversations::order_authority::open_beside;
-use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request, may_send_orders};
+use crate::conversations::order_authority::yield_if_replaced;
+use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request};
 
-const OTHER_PROCESS: &str = "a different process is now running at this address";
-
-/// The connection kept between batches of a scan. A scan cursor is meaningless in another process.
-pub type ScanConnection = Option<Box<dyn InstanceConnection>>;
-
-/// Scans one batch of a group's keys, and deletes those that belong to another group. Uses a single
-/// connection, so that keys are deleted in the process in which they were found.
-pub async fn clean_up_batch(
-    context: &dyn LeaderContext,
-    term: Term,
-    order: &CleanupBatch,
-    kept: &mut ScanConnection,
-) -> Result<CleanupResult, String> {
-    let state = context.state();
-    let group = state.group(order.group).ok_or("the group no longer exists")?;
-    let process = order.process.as_ref().ok_or("the group has no known primary")?;
-    let connection = match kept {
-        Some(connection) if connection.last_info().run_id == *process => connection,
-        _ => {
-            if !may_send_orders(context, group).await {
-                return Err("this cluster is in observe-only mode".to_owned());
-            }
-            let login = InstanceConnectInfo::new(group.primary, &group.config);
-            let opened = open_beside(context, (login, term), QUERY_TIMEOUT).await;
-            kept.insert(opened.map_err(|error| error.to_string())?)
-        }
-    };
-    let connection = connection.as_mut();
-    if connection.last_info().run_id != *process {
-        return Err(OTHER_PROCESS.to_owned());
-    }
-    let found = scan(&mut ScanTransport::On(connection), order.from.as_ref(), order.keys).await?;
-    let Some(ScanBatch { place, keys, next }) = found else {
-        return Ok(CleanupResult::default());
-    };
-    // The pool may have changed while the keys were read.
-    let state = context.state();
-    let pool = state.pool(order.pool.as_str()).ok_or("the pool no longer exists")?;
-    let split = pool.splits.get(&order.split).filter(|split| split.is_cleaning());
-    let split = split.ok_or("the split has ended")?;
-    let fate = |key: &Bytes| key_fate(pool, split, &group.name, key, order.chars);
-    let unsure = keys.iter().filter(|key| fate(key) == KeyFate::Unsure).count() as u64;
-    let mut unlink = request(["UNLINK"]);
-    unlink.extend(keys.iter().filter(|key| fate(key) == KeyFate::Deleted).cloned());
-    let mut deleted = 0;
-    if unlink.len() > 1 {
-        let is_wanted = |now: &State, _: &InstanceInfo| {
-            let present = now.pool(order.pool.as_str());
-            let is_same = present.is_some_and(|present| present.version == pool.version);
-            is_same && may_delete(now, |group| context.seen(group), order, process, context.times().wall)
-        };
-        let fence = Fence { context, process, is_desired: &is_wanted, timeout: QUERY_TIMEOUT };
-        let requests = [request(["SELECT", &place.database.to_string()]), unlink];
-        deleted = match fence.send(connection, &requests).await {
-            Ok(replies) => match replies.last() {
-                Some(Reply::Integer(number)) => u64::try_from(*number).unwrap_or(0),
-                other => return Err(refusal("UNLINK", other)),
-            },
-            Err(OrderError::OtherProcess { .. }) => return Err(OTHER_PROCESS.to_owned()),
-            Err(OrderError::LeaseLost) => return Err("the state changed in the meantime".to_owned()),
-            Err(error) => return Err(error.to_string()),
-        };
-    }
-    Ok(CleanupResult { next, scanned: keys.len() as u64, deleted, unsure })
-}
+/// A key that does not exist, for testing whether the nodes' user may send a command.
+pub(super) const NO_KEY: &str = "cfgserver:no-such-key";
 
 /// One batch of keys returned by `SCAN`.
 pub(super) struct ScanBatch {
@@ -89,47 +25,132 @@ pub(super) struct ScanBatch {
     pub(super) next: Option<ScanPosition>,
 }
 
-/// How queries reach the primary.
-enum ScanTransport<'a> {
-    /// A new connection for each query.
-    Apart(&'a dyn LeaderContext, &'a Group),
-    On(&'a mut dyn InstanceConnection),
-}
-
-impl ScanTransport<'_> {
-    async fn ask(&mut self, requests: Vec<Request>) -> Result<Vec<Reply>, String> {
-        let replies = match self {
-            Self::Apart(context, group) => {
-                let login = InstanceConnectInfo::new(group.primary, &group.config);
-                context.links().ask(login, requests, QUERY_TIMEOUT).await
-            }
-            // A scan only reads, so it needs no lease check.
-            Self::On(connection) => connection.send(&requests, &|_| true, QUERY_TIMEOUT).await,
-        };
-        replies.map_err(|error| error.to_string())
+impl ScanBatch {
+    pub(super) fn database(&self) -> u32 {
+        self.place.database
     }
 }
 
-/// Scans about `keys` keys of a primary, starting at `from`. Returns `None` if a new scan finds no
-/// database with keys.
-async fn scan(
-    way: &mut ScanTransport<'_>,
-    from: Option<&ScanPosition>,
-    keys: u64,
-) -> Result<Option<ScanBatch>, String> {
-    let databases = read_databases(way.ask(vec![request(["INFO", "keyspace"])]).await?.first())?;
-    let first = || {
-        let cursor = Bytes::from_static(b"0");
-        databases.first().map(|database| ScanPosition { database: *database, cursor })
-    };
-    let Some(place) = from.cloned().or_else(first) else {
-        return Ok(None);
-    };
-    let mut scan = request(["SCAN"]);
-    scan.push(place.cursor.clone());
-    scan.extend([Bytes::from_static(b"COUNT"), keys.to_string().into()]);
-    let requests = vec![request(["SELECT", &place.database.to_string()]), scan];
-    let replies = way.ask(requests).await?;
+/// A connection to the recorded primary process of a group. It is never reconnected: a cursor is meaningless in another process, and
+/// a key must be changed in the process in which it was found.
+pub(super) struct KeyConnection<'a> {
+    context: &'a dyn LeaderContext,
+    address: Address,
+    link: Box<dyn InstanceConnection>,
+    /// The shortest round trip so far, which is the network's part in every other.
+    network_ms: DurationMs,
+    /// The longest scan or change since the last rest.
+    longest_ms: DurationMs,
+}
+
+impl<'a> KeyConnection<'a> {
+    pub(super) async fn open(context: &'a dyn LeaderContext, term: Term, group: &Group) -> Result<Self, String> {
+        let address = group.primary;
+        let opened =
+            context.links().open_for_keys(InstanceConnectInfo::new(address, &group.config), term, QUERY_TIMEOUT).await;
+        let link = yield_if_replaced(context, opened).await.map_err(|error| format!("{address}: {error}"))?;
+        if group.primary_member().and_then(|member| member.run_id.as_ref()) != Some(&link.last_info().run_id) {
+            return Err(format!("a different process is now running at {address}"));
+        }
+        Ok(Self::on(context, address, link))
+    }
+
+    /// Continues on the connection that [`Self::into_link`] has returned.
+    pub(super) fn on(context: &'a dyn LeaderContext, address: Address, link: Box<dyn InstanceConnection>) -> Self {
+        Self { context, address, link, network_ms: DurationMs::MAX, longest_ms: 0 }
+    }
+
+    pub(super) fn into_link(self) -> Box<dyn InstanceConnection> {
+        self.link
+    }
+
+    /// Returns the INFO that was read when the connection was opened.
+    pub(super) fn info(&self) -> &InstanceInfo {
+        self.link.last_info()
+    }
+
+    fn describe(&self, error: &OrderError) -> String {
+        match error {
+            OrderError::LeaseLost => "the state changed in the meantime".to_owned(),
+            error => format!("{}: {error}", self.address),
+        }
+    }
+
+    /// Sends requests that only read, and so need no lease check. The replies may include error replies.
+    pub(super) async fn ask(&mut self, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, String> {
+        self.link.send(requests, &|_| true, limit).await.map_err(|error| self.describe(&error))
+    }
+
+    /// Returns the next message of a subscription.
+    pub(super) async fn receive(&mut self, limit: Duration) -> Result<Reply, String> {
+        self.link.receive(limit).await.map_err(|error| self.describe(&error))
+    }
+
+    /// Sends requests through the fence. The replies may include error replies.
+    pub(super) async fn change(
+        &mut self,
+        requests: &[Request],
+        is_desired: &(dyn Fn(&State) -> bool + Sync),
+        timeout: Duration,
+    ) -> Result<Vec<Reply>, String> {
+        let process = self.info().run_id.clone();
+        let fence =
+            Fence { context: self.context, process: &process, is_desired: &|state, _| is_desired(state), timeout };
+        let began = self.context.now();
+        let replies = fence.send(self.link.as_mut(), requests).await;
+        self.note_command(began);
+        replies.map_err(|error| self.describe(&error))
+    }
+
+    fn note_command(&mut self, began: Instant) {
+        self.longest_ms = self.longest_ms.max(self.context.now().since(began));
+    }
+
+    pub(super) async fn client_id(&mut self) -> Result<u64, String> {
+        match self.ask(&[request(["CLIENT", "ID"])], QUERY_TIMEOUT).await?.first() {
+            Some(Reply::Integer(id)) => Ok(id.unsigned_abs()),
+            other => Err(refusal("CLIENT ID", other)),
+        }
+    }
+
+    /// Scans the next batch, starting at `from`. Returns `None` if a new scan finds no database with keys.
+    pub(super) async fn scan(
+        &mut self,
+        from: Option<&ScanPosition>,
+        pace: KeyPace,
+    ) -> Result<Option<ScanBatch>, String> {
+        let began = self.context.now();
+        let databases = read_databases(self.ask(&[request(["INFO", "keyspace"])], QUERY_TIMEOUT).await?.first())?;
+        let asked = self.context.now();
+        self.network_ms = self.network_ms.min(asked.since(began));
+        let Some(place) = from.cloned().or_else(|| first_position(&databases)) else {
+            return Ok(None);
+        };
+        let replies = self.ask(&scan_requests(&place, pace.keys()), QUERY_TIMEOUT).await?;
+        self.note_command(asked);
+        read_batch(place, &databases, &replies).map(Some)
+    }
+
+    /// Adapts the pace to the commands since the last call, and rests if they have kept the clients waiting.
+    pub(super) async fn rest(&mut self, pace: &mut KeyPace) {
+        let rest_ms = pace.adapt(std::mem::take(&mut self.longest_ms).saturating_sub(self.network_ms));
+        if rest_ms > 0 {
+            self.context.sleep(Duration::from_millis(rest_ms)).await;
+        }
+    }
+}
+
+fn first_position(databases: &[u32]) -> Option<ScanPosition> {
+    databases.first().map(|database| ScanPosition { database: *database, cursor: Bytes::from_static(b"0") })
+}
+
+fn scan_requests(place: &ScanPosition, keys: u64) -> Vec<Request> {
+    let scan =
+        vec![Bytes::from_static(b"SCAN"), place.cursor.clone(), Bytes::from_static(b"COUNT"), keys.to_string().into()];
+    vec![request(["SELECT", &place.database.to_string()]), scan]
+}
+
+fn read_batch(place: ScanPosition, databases: &[u32], replies: &[Reply]) -> Result<ScanBatch, String> {
     let Some(Reply::Array(parts)) = replies.last() else {
         return Err(refusal("SCAN", replies.last()));
     };
@@ -147,25 +168,56 @@ async fn scan(
         Some(ScanPosition { cursor: cursor.clone(), ..place })
     };
     let keys = found.iter().filter_map(key).collect();
-    Ok(Some(ScanBatch { place, keys, next }))
+    Ok(ScanBatch { place, keys, next })
+}
+
+async fn ask_primary(context: &dyn LeaderContext, group: &Group, requests: Vec<Request>) -> Result<Vec<Reply>, String> {
+    let login = InstanceConnectInfo::new(group.primary, &group.config);
+    context.links().ask(login, requests, QUERY_TIMEOUT).await.map_err(|error| error.to_string())
+}
+
+/// Returns about so many keys of a group's first database that has any.
+pub(super) async fn sample_keys(
+    context: &dyn LeaderContext,
+    group: &Group,
+    keys: u64,
+) -> Result<Option<ScanBatch>, String> {
+    let databases = read_databases(ask_primary(context, group, vec![request(["INFO", "keyspace"])]).await?.first())?;
+    let Some(place) = first_position(&databases) else { return Ok(None) };
+    let replies = ask_primary(context, group, scan_requests(&place, keys)).await?;
+    read_batch(place, &databases, &replies).map(Some)
 }
 
 /// Returns a sample of a group's keys, and the highest `min-replicas-to-write` of its instances.
 /// Fails if this node may not scan or delete keys.
 pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64) -> Result<GroupSample, String> {
-    // Unlink a key that does not exist, to test whether this user may delete keys.
-    let unlink = request(["UNLINK", "cfgserver:no-such-key"]);
-    let mut way = ScanTransport::Apart(context, group);
-    if let Some(refused @ Reply::Error(_)) = way.ask(vec![unlink]).await?.first() {
+    if let Some(refused @ Reply::Error(_)) =
+        ask_primary(context, group, vec![request(["UNLINK", NO_KEY])]).await?.first()
+    {
         return Err(refusal("UNLINK", Some(refused)));
     }
-    let found = scan(&mut way, None, keys).await?;
+    let found = sample_keys(context, group, keys).await?;
     let settings = read_settings(context, logins(group)).await;
     let needed = settings.into_values().map(|settings| settings.fixed_minimum(group));
     Ok(GroupSample { keys: found.map(|found| found.keys).unwrap_or_default(), min_replicas: needed.max().unwrap_or(0) })
 }
 
-fn refusal(command: &str, reply: Option<&Reply>) -> String {
+/// Divides keys into portions that are bounded by count and bytes. Returns each with its size.
+pub(super) fn portions(keys: &[(Bytes, u64)], keys_max: usize, bytes_max: u64) -> Vec<(Vec<Bytes>, u64)> {
+    let mut portions = Vec::<(Vec<Bytes>, u64)>::new();
+    for (key, bytes) in keys {
+        match portions.last_mut() {
+            Some((last, sum)) if last.len() < keys_max && *sum + bytes <= bytes_max => {
+                last.push(key.clone());
+                *sum += bytes;
+            }
+            _ => portions.push((vec![key.clone()], *bytes)),
+        }
+    }
+    portions
+}
+
+pub(super) fn refusal(command: &str, reply: Option<&Reply>) -> String {
     match reply {
         Some(Reply::Error(text)) => format!("{command} was refused: {text}"),
         _ => format!("cannot parse the reply to {command}"),

@@ -51,6 +51,16 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Err(OrderError::Full) })
     }
 
+    /// Like `open_beside`, for the keys and values of applications, which may be large.
+    fn open_for_keys(
+        &self,
+        to: InstanceConnectInfo,
+        term: Term,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
+        self.open_beside(to, term, limit)
+    }
+
     /// Sends read-only requests. The replies may include error replies.
     fn ask(
         &self,
@@ -144,6 +154,10 @@ pub trait InstanceConnection: Send {
         _limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Returns the next message of a subscription.
+    fn receive(&mut self, _limit: Duration) -> BoxFuture<'_, Result<Reply, OrderError>> {
+        Box::pin(async { Err(LinkError::Closed.into()) })
     }
 }
 

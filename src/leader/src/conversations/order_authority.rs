@@ -164,14 +164,20 @@ pub(super) async fn may_send_orders_to(
     context.state().header().standing == OrderAuthority::Acts
 }
 
-/// Opens a connection for changing settings or keys. Stops this cluster from sending orders if the
-/// instance reveals a later generation of it.
+/// Opens a connection for changing settings or keys.
 pub(super) async fn open_beside(
     context: &dyn LeaderContext,
     (login, term): (InstanceConnectInfo, Term),
     limit: Duration,
 ) -> Result<Box<dyn InstanceConnection>, OrderError> {
-    let opened = context.links().open_beside(login, term, limit).await;
+    yield_if_replaced(context, context.links().open_beside(login, term, limit).await).await
+}
+
+/// Passes a new connection on. Stops this cluster from sending orders if the instance has revealed a later generation of it.
+pub(super) async fn yield_if_replaced(
+    context: &dyn LeaderContext,
+    opened: Result<Box<dyn InstanceConnection>, OrderError>,
+) -> Result<Box<dyn InstanceConnection>, OrderError> {
     if let Err(OrderError::Replaced { others, generation }) = &opened {
         yield_to_later_generation(context, others.clone(), *generation).await;
     }

@@ -126,7 +126,7 @@ impl CredentialOwner {
             Some("it is in mode observe, so the nodes do not change its instances".to_owned())
         } else if state.is_observe_only() {
             Some(format!("cfgserver {}", state.header().standing))
-        } else if moves_slots || state.splits().any(is_split) {
+        } else if moves_slots || state.splits().any(is_split) || state.is_merging(name) {
             Some("its keys are being moved. To wait for that: cfgserver maintenance --watch".to_owned())
         } else {
             None

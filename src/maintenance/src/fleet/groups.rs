@@ -71,6 +71,13 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, file: &FileSettings<'_>) {
             Some(group) => existing(draft, file, &group, wanted),
             None if request.is_about_settings() || draft.splits.contains_key(name) => {}
             None if draft.state.group_before_split(name.as_str()).is_some() => splits::unfinished(draft, name, wanted),
+            None if let Some(target) = draft.state.group_standing_in_for(name.as_str()) => {
+                let line = format!(
+                    "group {name} was merged into {}, and proxies may still use its name: remove its entry, or give the new group another name",
+                    target.name
+                );
+                draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], vec![line]);
+            }
             None => new(draft, file, name, wanted),
         }
     }

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
 use cfgserver_model::replies::QueryError;
 use cfgserver_model::{
-    Address, Author, Group, GroupMode, GroupName, InstanceInfo, NodeId, NodeOptions, RedisClusterName, Revision,
-    Timestamp, ValueChange,
+    Address, Author, DurationMs, Group, GroupMode, GroupName, InstanceInfo, NodeId, NodeOptions, RedisClusterName,
+    Revision, Timestamp, ValueChange,
 };
 use cfgserver_protocol::FleetRequest;
 use cfgserver_state::proxies::{AllowlistSupport, Fork};
@@ -22,7 +22,7 @@ use super::{
     DesiredSplit, GroupSample, InstancePlanInfo, JoinedInstance, NewInstances, ObservedSentinels, RefusalCode,
     cancelled, desired_splits, effects, groups, outdated, pools, prune, regions, sentinels, splits,
 };
-use crate::planned_work::{JoinRequirements, JoiningInstances};
+use crate::planned_work::{JoinRequirements, JoiningInstances, MergeSurvey};
 
 /// Maximum size of one `apply` in the Raft log. Ten thousand groups in a thousand pools take about
 /// a quarter of it. Nodes must receive the entry within the election timeout.
@@ -46,6 +46,8 @@ pub struct FleetPlanInput<'a> {
     pub data: &'a dyn Fn(&Group) -> JoinRequirements,
     /// Key samples of the groups that are to be split.
     pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
+    /// The surveys of the merges that the request starts, by the name of the group that gives up its keys.
+    pub merges: &'a BTreeMap<GroupName, MergeSurvey>,
     /// The proxies without an agent that may use a pool.
     pub agentless_proxies: &'a dyn Fn(&PoolName) -> BTreeMap<String, Fork>,
     /// The forks whose agents track a pool, by address.
@@ -165,6 +167,21 @@ pub enum FleetPlanLine {
         bytes: u64,
         /// The share of the pool's keys that go to new groups, in percent.
         keys: String,
+    },
+    /// Another group of the pool takes over a group's servers, with their keys.
+    MergeGroup {
+        pool: PoolName,
+        /// The group that ends.
+        group: GroupName,
+        into: GroupName,
+        /// The instances that are detached.
+        instances: Vec<Address>,
+        keys: u64,
+        /// Memory used by the data.
+        bytes: u64,
+        /// A rough estimate of the time for the copy.
+        expected_ms: DurationMs,
+        max_pause_ms: DurationMs,
     },
     /// A group is removed. Its instances keep running.
     RemoveGroup {

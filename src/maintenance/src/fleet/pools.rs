@@ -12,7 +12,7 @@ use cfgserver_state::PoolChange;
 use cfgserver_state::proxies::{Fork, NETEASE_CANNOT_SPLIT, ServerShape};
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
-use super::{RefusalCode, splits};
+use super::{RefusalCode, merges, splits};
 
 pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let request = draft.request;
@@ -64,6 +64,7 @@ fn is_possible(draft: &mut FleetPlanDraft<'_>, name: &PoolName, wanted: &PoolCon
 }
 
 fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
+    let wanted = &merges::plan(draft, pool, wanted);
     // Only `apply` changes pools, so a pool cannot have drifted and needs no three-way merge.
     let (present, mut config) = (&pool.config, wanted.clone());
     // Until its split is done, a server stays with the group that holds its keys.
@@ -75,7 +76,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
         return;
     }
     if (&config.servers, &config.rules) != (&present.servers, &present.rules)
-        && let Some(lines) = against_forks(draft, &pool.name, &config)
+        && let Some(lines) = against_forks(draft, pool, &config)
     {
         return draft.refuse(RefusalCode::CannotChange, &[&"pools", &pool.name], lines);
     }
@@ -108,7 +109,8 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
 
 /// Returns the refusal of a ring that a fork among the pool's proxies could not load. During a split, `config` has the new names
 /// with the old groups.
-fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfig) -> Option<Vec<String>> {
+fn against_forks(draft: &FleetPlanDraft<'_>, present: &Pool, config: &PoolConfig) -> Option<Vec<String>> {
+    let pool = &present.name;
     for (proxy, fork) in (draft.input.forks)(pool) {
         if let Some(why) = fork.ring_obstacle(&config.rules) {
             return Some(vec![format!("proxy {proxy} could not load pool {pool}: {why}.")]);
@@ -116,7 +118,7 @@ fn against_forks(draft: &FleetPlanDraft<'_>, pool: &PoolName, config: &PoolConfi
         let shape = |server: &'_ PoolServer| {
             fork.obstacle(ServerShape {
                 name: server.name.as_str(),
-                group: server.group.as_str(),
+                group: present.announced_group(server).as_str(),
                 weight: server.weight,
                 is_part: config.parts.contains_key(&server.name),
             })
@@ -247,6 +249,7 @@ fn refuse_moves(draft: &mut FleetPlanDraft<'_>, pool: &Pool, config: &PoolConfig
         "To add servers to the pool and move their keys with them: cfgserver split {}",
         shell::operand(name)
     ));
+    lines.push(format!("To use fewer groups and keep their keys: cfgserver merge {}", shell::operand(name)));
     lines.push(format!("If losing the keys is acceptable (a cache): {}", shell::option("--allow-key-moves", name)));
     match server {
         Some(server) => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name, &server], lines),

@@ -8,7 +8,7 @@ use cfgserver_model::{Group, GroupName, text};
 use cfgserver_state::PoolChange;
 
 use super::plan::{FleetPlanDraft, FleetPlanLine};
-use super::{RefusalCode, joined, redis_clusters};
+use super::{RefusalCode, joined, merges, redis_clusters};
 
 pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     let (state, request) = (draft.state, draft.request);
@@ -21,7 +21,9 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>) {
     }
     let fleet = &request.fleet;
     let servers = fleet.pools.values().flat_map(|pool| &pool.servers);
-    let listed: BTreeSet<&GroupName> = servers.map(|server| &server.group).chain(fleet.groups.keys()).collect();
+    let merged = merges::sources(draft);
+    let listed: BTreeSet<&GroupName> =
+        servers.map(|server| &server.group).chain(fleet.groups.keys()).chain(&merged).collect();
     // Prune only groups that an `apply` has recorded, never those that were only created by commands.
     let unlisted = |group: &&Arc<Group>| state.applied(group.id).is_some() && !listed.contains(&group.name);
     let groups: Vec<_> = state.groups_by_name().filter(unlisted).collect();

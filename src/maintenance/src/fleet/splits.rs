@@ -373,6 +373,9 @@ fn against(
     if state.splits().any(|(_, other, known)| known.from == *name || other == name) {
         faults.push(format!("an earlier split of {name} is not finished: cfgserver maintenance"));
     }
+    if state.is_merging(name) {
+        faults.push(format!("a merge of {name} is not finished: cfgserver maintenance"));
+    }
     if draft.change.members.contains_key(name) {
         faults.push(format!("the file also changes the instances of {name}: apply that first"));
     }

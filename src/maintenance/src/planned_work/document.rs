@@ -5,17 +5,18 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use cfgserver_model::text::{count, format_duration, until};
-use cfgserver_model::{Drain, DrainStage, DurationMs, PlannedWorkMode, Timestamp, is_default};
+use cfgserver_model::{Drain, DrainStage, DurationMs, Instant, PlannedWorkMode, Timestamp, is_default};
 use cfgserver_redis_cluster::ClusterSnapshotLookup;
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::balance::balance_row;
+use super::merge::merge_rows;
 use super::shards::{ClusterRow, cluster_rows};
 use super::split::split_rows;
 use super::{
-    BalanceRow, MembersPhase, MembersRow, SplitPhase, SplitRow, UnusedRow, WaitReason, group_lines, members_rows,
-    unused_rows,
+    BalanceRow, MembersPhase, MembersRow, MergePhase, MergeRow, MergeTracker, SplitPhase, SplitRow, UnusedRow,
+    WaitReason, group_lines, members_rows, unused_rows,
 };
 
 /// Time without progress after which planned work is shown as `HELD` and needs an operator's
@@ -49,6 +50,9 @@ pub struct PlannedStatus {
     /// Finished splits whose halves still both hold some keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsure: Vec<SplitRow>,
+    /// Merges in progress.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub merges: Vec<MergeRow>,
     /// Groups whose membership is changing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<MembersRow>,
@@ -227,6 +231,7 @@ impl PlannedStatus {
             redis_clusters: cluster_rows(state),
             splits: split_rows(state),
             unsure: Vec::new(),
+            merges: merge_rows(state),
             groups: members_rows(state),
             copies_left_ms: None,
             unused: unused_rows(state),
@@ -289,6 +294,13 @@ impl PlannedStatus {
         self
     }
 
+    /// Adds the leader's progress in merges.
+    #[must_use]
+    pub fn with_merges(mut self, tracker: &MergeTracker, now: Instant) -> Self {
+        tracker.update(&mut self.merges, now);
+        self
+    }
+
     /// Returns a copy without the figures that change continuously. While that stays equal, no step
     /// has been taken.
     #[must_use]
@@ -299,7 +311,8 @@ impl PlannedStatus {
         let balance = steps.balance.iter_mut().map(|row| row as &mut dyn PlannedRow);
         let splits = steps.splits.iter_mut().map(|row| row as &mut dyn PlannedRow);
         let clusters = steps.redis_clusters.iter_mut().map(|row| row as &mut dyn PlannedRow);
-        let rows = drains.chain(balance).chain(clusters).chain(splits);
+        let merges = steps.merges.iter_mut().map(|row| row as &mut dyn PlannedRow);
+        let rows = drains.chain(balance).chain(clusters).chain(splits).chain(merges);
         rows.for_each(PlannedRow::without_progress);
         for row in &mut steps.groups {
             (row.waits_ms, row.copied_bytes, row.total_bytes, row.loaded_percent) = (0, 0, 0, None);
@@ -307,9 +320,10 @@ impl PlannedStatus {
         steps
     }
 
-    /// Whether any joining instance is in a full resync.
-    pub fn has_running_resync(&self) -> bool {
-        self.groups.iter().any(|row| row.phase == MembersPhase::Copying)
+    /// Whether a joining instance is in a full resync, or a merge is copying keys.
+    pub fn is_copying(&self) -> bool {
+        let copies = |row: &MergeRow| row.phase != MergePhase::Preparing && !row.is_held();
+        self.groups.iter().any(|row| row.phase == MembersPhase::Copying) || self.merges.iter().any(copies)
     }
 
     pub fn is_done(&self) -> bool {
@@ -324,6 +338,7 @@ impl PlannedStatus {
             .chain(balance)
             .chain(self.redis_clusters.iter().map(|row| row as &dyn PlannedRow))
             .chain(self.splits.iter().map(|row| row as &dyn PlannedRow))
+            .chain(self.merges.iter().map(|row| row as &dyn PlannedRow))
     }
 
     /// Formats the status as text, at wall-clock time `wall`.

@@ -127,7 +127,10 @@ pub(super) fn must_detach(
         let same_process = left.run_id.as_ref() == Some(&info.run_id) && info.run_id.is_real();
         let lineages = left.lineage.as_ref().zip(info.lineage.as_ref());
         let has_its_data = lineages.is_some_and(|(one, other)| one.related(other));
-        let is_it = same_process || has_its_data || is_former && is_restarted(state, group, left.at, info);
+        // An append-only file does not show whose data it has. A process that starts much later may be a new owner's.
+        let is_merged = left.was_merged && began(state, info) <= left.at.0 + RESTARTED_MS;
+        let is_it =
+            same_process || has_its_data || (is_former || is_merged) && is_restarted(state, group, left.at, info);
         return is_it && (left.was_member || follows_group);
     }
     let Some(joining) = membership.joining.get(&address) else {
@@ -320,6 +323,7 @@ mod tests {
                 run_id: Some(RunId::new("a".repeat(40))),
                 lineage: healthy_info("", Role::Primary).lineage,
                 was_member,
+                was_merged: false,
                 at: Timestamp(1),
             };
             let mut membership = Membership::default();

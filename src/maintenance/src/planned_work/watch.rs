@@ -238,6 +238,7 @@ impl PlannedWorkReconciler {
             redis_clusters: Vec::new(),
             splits: self.splitting.rows.clone(),
             unsure: Vec::new(),
+            merges: Vec::new(),
             groups: self.outsiders.rows.clone(),
             copies_left_ms: self.outsiders.copies_left_ms,
             // Left empty: the leader builds this after every event, and thousands of instances may have left.

@@ -58,6 +58,9 @@ pub struct FormerMember {
     pub lineage: Option<Lineage>,
     /// Whether the instance had become a full member, rather than leaving while still joining.
     pub was_member: bool,
+    /// Whether the instance belonged to a group that was merged into this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_merged: bool,
     pub at: Timestamp,
 }
 

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::defects::{self, Mutation};
-use crate::pools::{AllowlistError, Lazy, PoolAllowlist, PoolName, ReadReplicaSet, ServerName, Split};
+use crate::pools::{
+    AllowlistError, GroupAlias, Lazy, Merge, PoolAllowlist, PoolName, ReadReplicaSet, ServerName, Split,
+};
 use crate::ring::{CharSign, Distribution, Ring, RingConfig, RingServer};
 use crate::{Address, GroupName, Revision, SettingOverrides, is_default};
 
@@ -34,6 +36,12 @@ pub struct Pool {
     /// Splits in progress, keyed by the name of the new group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub splits: Arc<BTreeMap<GroupName, Split>>,
+    /// Merges, keyed by the name of the group that gives up its keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub merges: Arc<BTreeMap<GroupName, Merge>>,
+    /// The names of merged groups.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: Arc<BTreeMap<GroupName, GroupAlias>>,
     /// The serialized topology document for proxies, cached on first use.
     #[serde(skip)]
     pub document: Lazy<Bytes>,
@@ -51,6 +59,8 @@ impl Pool {
             readable: ReadReplicaSet::default(),
             own: Arc::default(),
             splits: Arc::default(),
+            merges: Arc::default(),
+            aliases: Arc::default(),
             document: Lazy::default(),
         }
     }
@@ -61,6 +71,8 @@ impl Pool {
             moved: self.moved,
             own: self.own.clone(),
             splits: self.splits.clone(),
+            merges: self.merges.clone(),
+            aliases: self.aliases.clone(),
             readable: self.readable.under(&config, revision),
             ..Self::new(self.name.clone(), config, revision)
         }
@@ -97,11 +109,25 @@ impl Pool {
         Arc::new(config)
     }
 
+    /// Returns the name under which a proxy that follows Sentinel's events knows a server: that of a group that it had before a merge,
+    /// or else that of its group.
+    pub fn announced_group<'a>(&'a self, server: &'a PoolServer) -> &'a GroupName {
+        let own = self.aliases.iter().filter(|(_, alias)| alias.server == server.name).map(|(name, _)| name);
+        // After several merges, prefer the name that NetEase's proxy places the keys by.
+        own.max_by_key(|name| name.as_str() == server.name.as_str()).unwrap_or(&server.group)
+    }
+
     /// Returns the pool as restored from a backup, with all versions raised to `revision`. Proxies
     /// may be running later versions than the backup's, with other addresses.
     pub fn restored(&self, revision: Revision) -> Self {
-        let mut pool =
-            Self { version: revision, changed: revision, moved: revision, splits: Arc::default(), ..self.clone() };
+        let mut pool = Self {
+            version: revision,
+            changed: revision,
+            moved: revision,
+            splits: Arc::default(),
+            merges: Arc::default(),
+            ..self.clone()
+        };
         if !pool.readable.is_unknown() {
             pool.readable.version = revision;
         }

@@ -113,9 +113,19 @@ pub struct TopologyServer {
     #[serde(default, rename = "part-of", skip_serializing_if = "Option::is_none")]
     pub part_of: Option<ServerName>,
     pub group: GroupName,
+    /// The name of a merged group that still leads to this server's primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alias: Option<GroupName>,
     /// IP address of the primary.
     pub ip: IpAddr,
     pub port: u16,
+}
+
+impl TopologyServer {
+    /// Returns the name under which a proxy that follows Sentinel's events knows this server.
+    pub fn announced_group(&self) -> &GroupName {
+        self.alias.as_ref().unwrap_or(&self.group)
+    }
 }
 
 #[cfg(test)]

@@ -83,6 +83,22 @@ pub fn parse_libraries(reply: &Reply) -> BTreeMap<String, Bytes> {
     items(reply).iter().filter_map(read).collect()
 }
 
+/// Returns the code of the `source`'s function libraries that the `target` lacks, or the name of one that differs between them.
+pub fn missing_libraries(
+    source: &BTreeMap<String, Bytes>,
+    target: &BTreeMap<String, Bytes>,
+) -> Result<Vec<Bytes>, String> {
+    let mut missing = Vec::new();
+    for (name, code) in source {
+        match target.get(name) {
+            None => missing.push(code.clone()),
+            Some(own) if own != code => return Err(name.clone()),
+            Some(_) => {}
+        }
+    }
+    Ok(missing)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

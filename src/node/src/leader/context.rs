@@ -11,6 +11,7 @@ use cfgserver_io::testing::fail_points::{self, FailPoint};
 use cfgserver_io::{Guard, lock};
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks, RunReports};
 use cfgserver_maintenance::credentials::CredentialsProgress;
+use cfgserver_maintenance::planned_work::MergeTracker;
 use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::{
     Address, ClockReading, GroupId, HostName, Instant, NodeId, NodeOptions, RequestedBy, Revision, Sighting, Sightings,
@@ -77,6 +78,10 @@ impl LeaderContext for LeaderState {
 
     fn credentials_progress(&self) -> Guard<'_, CredentialsProgress> {
         lock(&self.credentials_progress)
+    }
+
+    fn merges(&self) -> Guard<'_, MergeTracker> {
+        lock(&self.merges)
     }
 
     fn run_reports(&self) -> Guard<'_, RunReports> {

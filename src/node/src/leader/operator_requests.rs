@@ -159,6 +159,7 @@ impl LeaderApi for LeaderRequestHandler {
             let (board, state) = (&self.shared.board, self.shared.board.state());
             let status = seen.updated(&state, self.shared.clock.wall());
             let status = status.with_snapshots(&state, &|name| lock(&board.redis_clusters).snapshot(name));
+            let status = status.with_merges(&lock(&self.shared.merges), self.shared.now());
             return Box::pin(async move { WriteReply::document(&status) });
         }
         if let PlannedRequest::Missing(MissingReport { node, missing }) = request {

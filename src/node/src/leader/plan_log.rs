@@ -129,6 +129,8 @@ pub(super) fn maintenance_step(state: &State, command: &Command) {
                 info!(target: "cfgserver::control", %pool, %group, "keys of the other half deleted")
             }
         },
+        // A merge commits and logs its own steps.
+        PlannedWorkChange::Merge { .. } => {}
         PlannedWorkChange::Wish { groups } => {
             info!(target: "cfgserver::control", groups = groups.len(), "pending primary moves updated");
         }

@@ -119,6 +119,13 @@ pub(super) async fn roll_out(shared: Arc<LeaderState>) {
     }
 }
 
+pub(super) async fn run_merges(shared: Arc<LeaderState>) {
+    let mut leadership = shared.proposals.leadership();
+    while let Some(term) = next_term(&mut leadership).await {
+        conversations::run_merges(shared.as_ref(), term).await;
+    }
+}
+
 pub(super) async fn watch_keepers(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {

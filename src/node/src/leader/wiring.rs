@@ -28,8 +28,8 @@ use tracing::info;
 use crate::board::Board;
 use crate::leader::{DnsResolver, RaftProposer, diverged_writes};
 use crate::links::{
-    ConnectionLender, LeaderConnectionName, OrderLink, QueryLink, SettingsLink, check_access, find_other_clusters,
-    find_sentinels,
+    ConnectionLender, DataTarget, LeaderConnectionName, OrderLink, QueryLink, SettingsLink, check_access,
+    find_other_clusters, find_sentinels,
 };
 
 impl RaftProposer for RaftHandle {
@@ -137,6 +137,16 @@ impl OrderLinks for RedisLinks {
     ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
         let (target, name) = self.named(to, term);
         Box::pin(async move { Ok(Box::new(SettingsLink::open(&target, &name, limit).await?) as Box<_>) })
+    }
+
+    fn open_for_keys(
+        &self,
+        to: InstanceConnectInfo,
+        term: Term,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
+        let (target, name) = self.named(to, term);
+        Box::pin(async move { Ok(Box::new(SettingsLink::open(&DataTarget(target), &name, limit).await?) as Box<_>) })
     }
 
     fn ask(

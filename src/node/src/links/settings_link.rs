@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 
 use crate::links::LeaderConnectionName;
 use crate::links::handshake::{Origin, handshake, handshake_without_list};
-use crate::links::transport::{Transport, call, with_timeout};
+use crate::links::transport::{Pipeline, Transport, call, with_timeout};
 
 /// A connection on which a leader changes settings or keys. It has a name by which later leaders find and close it: a delayed change
 /// could otherwise take effect after theirs.
@@ -62,5 +62,9 @@ impl<T: Transport> InstanceConnection for SettingsLink<T> {
             }
             call(&self.transport, &mut self.link, requests, limit).await
         })
+    }
+
+    fn receive(&mut self, limit: Duration) -> BoxFuture<'_, Result<Reply, OrderError>> {
+        Box::pin(with_timeout(&self.transport, limit, async { Ok(self.link.next_message().await?) }))
     }
 }

@@ -37,6 +37,9 @@ pub trait Pipeline: Send {
 
     fn next_reply(&mut self) -> impl Future<Output = Result<Reply, LinkError>> + Send;
 
+    /// Like `next_reply`, but also if no request is pending.
+    fn next_message(&mut self) -> impl Future<Output = Result<Reply, LinkError>> + Send;
+
     /// Makes all later requests fail, so that none takes a late reply for its own.
     fn poison(&mut self, error: LinkError);
 }
@@ -50,6 +53,22 @@ impl Transport for InstanceTarget {
 
     async fn sleep(&self, time: Duration) {
         tokio::time::sleep(time).await;
+    }
+}
+
+/// An instance from which the keys and values of applications are read.
+#[derive(Clone)]
+pub struct DataTarget(pub InstanceTarget);
+
+impl Transport for DataTarget {
+    type Connection = LinkGuard;
+
+    async fn connect(&self) -> Result<LinkGuard, LinkError> {
+        Ok(exclusive_link(Link::connect_for_data(&self.0, CONNECT_TIMEOUT).await?).await)
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.0.sleep(time).await;
     }
 }
 
@@ -68,6 +87,10 @@ impl Pipeline for LinkGuard {
 
     async fn next_reply(&mut self) -> Result<Reply, LinkError> {
         Link::next_reply(self).await
+    }
+
+    async fn next_message(&mut self) -> Result<Reply, LinkError> {
+        Link::next_message(self).await
     }
 
     fn poison(&mut self, error: LinkError) {

@@ -10,7 +10,7 @@ use LowDiskPolicy::{Allowed, Refused};
 use RequestTimeoutClass::{Long, Normal};
 use cfgserver_model::{GroupName, RequestedBy, Revision, settings};
 use cfgserver_protocol::{AdminRequest, FailoverOptions, JoinedAction, PlannedRequest, Write};
-use cfgserver_state::{BASE_LEVEL, CREDENTIALS_LEVEL, Command, UNTIL_UNDRAIN_LEVEL};
+use cfgserver_state::{BASE_LEVEL, CREDENTIALS_LEVEL, Command, MERGES_LEVEL, UNTIL_UNDRAIN_LEVEL};
 
 use super::leader_api::{LeaderApi, WriteFuture};
 use crate::peers::LinkPurpose;
@@ -174,6 +174,7 @@ pub(super) fn leader_level(write: &Write) -> u32 {
         Write::Password(_) | Write::RunReport { .. } => CREDENTIALS_LEVEL,
         Write::Fleet(request) if request.admission => ADMISSION_LEVEL,
         Write::Planned(request) if matches!(**request, PlannedRequest::CheckMembers(_)) => ADMISSION_LEVEL,
+        Write::Fleet(request) if request.drop_foreign_keys || request.max_pause_ms.is_some() => MERGES_LEVEL,
         Write::Fleet(request) if !request.fleet.users.is_empty() => CREDENTIALS_LEVEL,
         Write::Fleet(request) => request.fleet.settings().map(settings::level).fold(BASE_LEVEL, u32::max),
         _ => proposal_level(write),

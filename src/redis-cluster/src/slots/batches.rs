@@ -21,7 +21,8 @@ const ATOMIC_BYTES_MAX: u64 = 8 << 30;
 /// Allowed key size per millisecond of `cluster-node-timeout`. A key blocks both nodes while it
 /// moves, at about 75 MB/s; this keeps that below a quarter of the timeout.
 const BIG_BYTES_PER_TIMEOUT_MS: u64 = 20 << 10;
-const BIG_BYTES_MAX: u64 = 100 << 20;
+/// The size above which no key is copied with `DUMP` or `MIGRATE`, which block clients.
+pub const BIG_KEY_BYTES: u64 = 100 << 20;
 /// An atomic migration is cancelled when a target that evicts has no room for this much more.
 const RESERVE_BYTES: u64 = 256 << 10;
 /// Valkey migrates atomically as the user of its replicas, and only reports a lost connection if that user may not write.
@@ -47,7 +48,7 @@ pub enum SlotJob {
 
 /// Returns the key size above which a slot is not migrated key by key.
 pub fn big_key_bytes(picture: &RedisClusterSnapshot) -> u64 {
-    BIG_BYTES_MAX.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
+    BIG_KEY_BYTES.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
 }
 
 fn ends_of<'a>(picture: &'a RedisClusterSnapshot, route: &SlotRoute) -> [Option<&'a ObservedClusterNode>; 2] {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::NodeId;
 use cfgserver_model::macros::named_enum;
 use cfgserver_model::ring::{Distribution, KeyHash, RingConfig};
+use cfgserver_model::{Address, NodeId};
 use serde::{Deserialize, Serialize};
 
 named_enum! {
@@ -46,6 +46,18 @@ impl Fork {
                 Some("NetEase's proxy does not have the distribution slot")
             }
             _ => None,
+        }
+    }
+
+    /// Returns why this fork would miss a `+switch-master` between these addresses.
+    pub fn switch_obstacle(self, from: Address, to: Address) -> Option<String> {
+        let [old, new] = [from, to].map(|address| address.to_string());
+        match self {
+            Self::Bdrp if to.ip.is_ipv6() => Some(format!("BDRP cannot follow to the IPv6 address {to}")),
+            Self::Netease if old.starts_with(&new) || new.starts_with(&old) => Some(format!(
+                "NetEase's proxy compares addresses by prefix, and would take {to} for {from}: switch one group over first"
+            )),
+            Self::Bdrp | Self::Netease => None,
         }
     }
 

@@ -293,7 +293,7 @@ impl ProxyRegistry {
     pub fn take_update(&mut self, node: NodeId, state: &State, now: Instant) -> ProxyUpdate {
         // Include restored pools: every node must know that a proxy may run a newer ring than the backup's.
         let restored = state.pools().filter(|pool| state.is_from_backup(pool));
-        let split = state.splits().map(|(pool, ..)| pool).chain(restored);
+        let split = state.reshaped_pools().chain(restored);
         let split: BTreeSet<&PoolName> = split.map(|pool| &pool.name).collect();
         let is_wanted = |known: &&RegisteredProxy| {
             let is_split = !split.is_empty() && may_use(&known.report, &split);

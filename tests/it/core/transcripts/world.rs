@@ -581,6 +581,7 @@ impl TranscriptNode {
             joining_instances: &BTreeMap::new(),
             data: &|_| JoinRequirements::default(),
             samples: &BTreeMap::new(),
+            merges: &BTreeMap::new(),
             agentless_proxies: &|_| BTreeMap::new(),
             forks: &|_| BTreeMap::new(),
             ejecting_proxies: &|_| Vec::new(),

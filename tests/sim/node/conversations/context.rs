@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks, Request, RunReports};
 use cfgserver_maintenance::credentials::CredentialsProgress;
+use cfgserver_maintenance::planned_work::MergeTracker;
 use cfgserver_maintenance::rollout::SettingsCache;
 use cfgserver_model::locks::{Guard, lock};
 use cfgserver_model::replies::LinkError;
@@ -142,6 +143,7 @@ pub(crate) struct Context {
     settings: Mutex<SettingsCache>,
     credentials_progress: Mutex<CredentialsProgress>,
     run_reports: Mutex<RunReports>,
+    merges: Mutex<MergeTracker>,
     keepers: Mutex<KeeperRegistry>,
     former_clients: Mutex<FormerClients>,
     redis_clusters: Mutex<ObservedClusters>,
@@ -159,6 +161,7 @@ impl Context {
             settings: Mutex::default(),
             credentials_progress: Mutex::default(),
             run_reports: Mutex::default(),
+            merges: Mutex::default(),
             keepers: Mutex::default(),
             former_clients: Mutex::default(),
             redis_clusters: Mutex::default(),
@@ -222,6 +225,10 @@ impl LeaderContext for Context {
 
     fn credentials_progress(&self) -> Guard<'_, CredentialsProgress> {
         lock(&self.credentials_progress)
+    }
+
+    fn merges(&self) -> Guard<'_, MergeTracker> {
+        lock(&self.merges)
     }
 
     fn run_reports(&self) -> Guard<'_, RunReports> {

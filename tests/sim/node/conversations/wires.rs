@@ -183,6 +183,10 @@ impl Pipeline for Connection {
         }
     }
 
+    async fn next_message(&mut self) -> Result<Reply, LinkError> {
+        self.next_reply().await
+    }
+
     fn poison(&mut self, error: LinkError) {
         self.failed = Some(error);
     }

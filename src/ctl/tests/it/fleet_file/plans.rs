@@ -40,6 +40,7 @@ pub(super) struct Cluster {
     pub(super) sentinels: BTreeMap<Address, ObservedSentinels>,
     pub(super) admission: NewInstances,
     /// What groups that are to be split show.
+    pub(super) merge_survey: cfgserver_maintenance::planned_work::MergeSurvey,
     pub(super) samples: BTreeMap<GroupName, Result<GroupSample, String>>,
     pub(super) old_proxies: BTreeMap<String, cfgserver_state::proxies::Fork>,
     pub(super) ejecting_proxies: Vec<String>,
@@ -72,6 +73,7 @@ impl Cluster {
             filled: BTreeSet::new(),
             sentinels: BTreeMap::new(),
             admission: NewInstances::default(),
+            merge_survey: Default::default(),
             samples: BTreeMap::new(),
             old_proxies: BTreeMap::new(),
             ejecting_proxies: Vec::new(),
@@ -115,6 +117,8 @@ impl Cluster {
             (*address, found)
         };
         let newcomers = seen.iter().map(found).collect();
+        let new_merges = cfgserver_maintenance::fleet::new_merges(&self.state, request).into_iter();
+        let merges = new_merges.map(|groups| (groups.source.name.clone(), self.merge_survey.clone())).collect();
         plan(
             &self.state,
             request,
@@ -131,6 +135,7 @@ impl Cluster {
                 joining_instances: &newcomers,
                 data: &|_| JoinRequirements { release: self.release.clone(), ..JoinRequirements::default() },
                 samples: &self.samples,
+                merges: &merges,
                 agentless_proxies: &|_| self.old_proxies.clone(),
                 forks: &|_| self.forks.clone(),
                 ejecting_proxies: &|_| self.ejecting_proxies.clone(),

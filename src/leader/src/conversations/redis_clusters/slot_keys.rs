@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::replies::parse_libraries;
+use cfgserver_model::replies::{missing_libraries, parse_libraries};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size};
 use cfgserver_model::{MigrationRate, SlotBatch, Slots};
@@ -17,6 +17,7 @@ use super::key_counts::{SlotPart, count_keys};
 use super::sizes::{KEYS_OF_SLOT, SizedKeys, sized_keys};
 use super::slot_run::{JOB_MS, SlotRun};
 use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, named_key};
+use crate::conversations::key_scan::portions;
 use crate::conversations::{Fence, Request};
 
 /// Maximum number of keys per `MIGRATE`; the next constant limits its bytes. Both nodes block their
@@ -92,16 +93,11 @@ impl SlotRun<'_> {
             libraries.push(replies.iter().flat_map(parse_libraries).collect::<BTreeMap<_, _>>());
         }
         let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
-        for (name, code) in &libraries[0] {
-            match libraries[1].get(name) {
-                Some(own) if own == code => continue,
-                Some(_) => {
-                    return Err(SlotJobError::Fault(format!(
-                        "{giver} and {taker} have different code for library {name}"
-                    )));
-                }
-                None => self.asked_at = self.calls.context.now(),
-            }
+        let missing = missing_libraries(&libraries[0], &libraries[1]).map_err(|name| {
+            SlotJobError::Fault(format!("{giver} and {taker} have different code for library {name}"))
+        })?;
+        for code in &missing {
+            self.asked_at = self.calls.context.now();
             let replies = self.order(to, &[command_with_args("FUNCTION LOAD", [code])], Fence::ORDER_TIMEOUT).await?;
             if let Some(why) = replies.iter().find_map(refusal) {
                 return Err(refused(taker, "FUNCTION LOAD", why));
@@ -384,7 +380,7 @@ impl SlotRun<'_> {
             if let Some(why) = self.big_key(part, &keys).or_else(unfit) {
                 return Err(SlotJobError::TurnBack(why));
             }
-            for (some, bytes) in portions(&keys, BYTES_AT_ONCE.min(self.bytes_in(PORTION_MS))) {
+            for (some, bytes) in portions(&keys, KEYS_AT_ONCE, BYTES_AT_ONCE.min(self.bytes_in(PORTION_MS))) {
                 if self.rate().is_some() {
                     self.secure_if(from, to, Urgency::Pausing).await?;
                 }
@@ -458,19 +454,4 @@ fn first_keys(counts: BTreeMap<SlotPart, u64>) -> Vec<(SlotPart, u64)> {
         sum <= KEYS_OF_SLOT
     };
     counts.take_while(fits).collect()
-}
-
-/// Splits keys into `MIGRATE` batches, bounded by count and bytes. Returns each with its size.
-fn portions(keys: &[(Bytes, u64)], bytes_max: u64) -> Vec<(Vec<Bytes>, u64)> {
-    let mut portions = Vec::<(Vec<Bytes>, u64)>::new();
-    for (key, bytes) in keys {
-        match portions.last_mut() {
-            Some((last, sum)) if last.len() < KEYS_AT_ONCE && *sum + bytes <= bytes_max => {
-                last.push(key.clone());
-                *sum += bytes;
-            }
-            _ => portions.push((vec![key.clone()], *bytes)),
-        }
-    }
-    portions
 }

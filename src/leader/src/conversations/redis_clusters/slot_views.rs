@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cfgserver_model::replies::{parse_cluster_info, parse_cluster_nodes, reply_as_u64};
 use cfgserver_model::resp::Reply;
+use cfgserver_model::text::{BYTES_SHOWN, quoted_bytes};
 use cfgserver_model::text::{count, data_size, format_duration};
 use cfgserver_model::{
     Address, ClusterNodeId, ClusterNodeReport, ClusterView, Instant, RedisClusterSnapshot, ServerRelease, SlotMark,
@@ -27,7 +28,6 @@ const COMPARED_BYTES_MAX: u64 = 4 << 20;
 /// bytes shown of a key or value.
 const SLOTS_LISTED: usize = 20;
 const KEYS_LISTED: usize = 50;
-const BYTES_SHOWN: usize = 60;
 
 /// The nodes that report themselves as primaries, including those without slots. [`NodeSlotView`] refers
 /// to them by their index here.
@@ -173,7 +173,7 @@ impl KeyCopy {
         let bytes = reply_as_u64(bytes);
         let mut text = format!("{kind} of {}", data_size(bytes.unwrap_or(0)));
         if let Reply::Bulk(value) = value {
-            text += &format!(", {}", shown(value));
+            text += &format!(", {}", quoted_bytes(value));
         }
         text.extend(reply_as_u64(expiry).map(|ms| format!(", expires in {}", format_duration(ms))));
         let mut dump = None;
@@ -227,16 +227,10 @@ async fn read_elements(
     })
 }
 
-/// Formats the first bytes of a key or value as a quoted, escaped string.
-fn shown(bytes: &[u8]) -> String {
-    let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
-    format!("\"{}{more}\"", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
-}
-
 pub(super) fn named_key(key: &[u8], (slot, database): SlotPart) -> String {
     match database {
-        0 => format!("key {} in slot {slot}", shown(key)),
-        _ => format!("key {} in slot {slot} of database {database}", shown(key)),
+        0 => format!("key {} in slot {slot}", quoted_bytes(key)),
+        _ => format!("key {} in slot {slot} of database {database}", quoted_bytes(key)),
     }
 }
 

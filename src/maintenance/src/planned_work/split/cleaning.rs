@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cfgserver_model::pools::{KeyOwner, Pool, PoolName, Split};
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, DurationMs, Group, GroupId, GroupName, RunId, Sighting, Timestamp};
+use cfgserver_model::{Address, Group, GroupId, GroupName, RunId, Sighting, Timestamp};
 use cfgserver_state::{HalfData, State};
 
+use crate::planned_work::KeyPace;
 use crate::planned_work::instances::out_of_sync;
-
-/// Scan rate limit per group, which bounds the impact on clients.
-pub(super) const KEYS_PER_SECOND: u64 = 20_000;
 
 /// Position of a scan over all databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +30,7 @@ pub struct CleanupBatch {
     pub process: Option<RunId>,
     /// Where to resume; `None` to start from the beginning.
     pub from: Option<ScanPosition>,
-    /// Number of keys to scan, passed to `SCAN` as `COUNT`.
-    pub keys: u64,
+    pub pace: KeyPace,
     /// Signedness of `char` on the proxies' CPUs, which affects hashing; `None` if they differ or
     /// one does not report it.
     pub chars: Option<CharSign>,
@@ -48,11 +45,8 @@ pub struct CleanupResult {
     pub deleted: u64,
     /// Number of keys kept because proxies may route them to either half.
     pub unsure: u64,
-}
-
-/// Returns the delay after scanning `seen` keys that keeps the scan within its rate limit.
-pub(super) fn rest_ms(seen: u64) -> DurationMs {
-    seen * 1_000 / KEYS_PER_SECOND
+    /// The pace at which the next batch continues.
+    pub pace: KeyPace,
 }
 
 /// Whether a group keeps or deletes a key after a split.

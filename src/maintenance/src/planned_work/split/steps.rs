@@ -7,18 +7,16 @@ use cfgserver_model::pools::{Pool, PoolName, Split, SplitStage};
 use cfgserver_model::{Address, DurationMs, FailoverRegion, Group, GroupId, GroupName, Instant, Revision, RunId};
 use cfgserver_state::{Command, PlannedWorkChange, SplitChange, State};
 
-use super::cleaning::{CleanupBatch, CleanupResult, KEYS_PER_SECOND, ScanPosition, lacks_data, rest_ms};
+use super::cleaning::{CleanupBatch, CleanupResult, ScanPosition, lacks_data};
 use super::{SplitPhase, SplitRow, split_rows};
-use crate::planned_work::PlannedStep;
 use crate::planned_work::instances::incomplete_data_reason;
 use crate::planned_work::placement::may_lead;
 use crate::planned_work::watch::fleet::{GroupedReasons, ReconcilePass, begin_move};
 use crate::planned_work::watch::{LastValues, PlannedWorkReconciler, is_switching_over};
+use crate::planned_work::{KeyPace, PlannedStep};
 
 /// Maximum number of groups that cut over together. Proxies restart once for all of them.
 const SPLITS_AT_ONCE: usize = 64;
-/// Share of the scan rate, in milliseconds, that one cleanup batch uses.
-const PART_MS: DurationMs = 50;
 /// Backoff after a failed cleanup batch.
 const FAILED_MS: DurationMs = 1_000;
 /// Time after which a cleanup batch without a result counts as lost.
@@ -46,6 +44,7 @@ struct CleanupProgress {
     seen: u64,
     deleted: u64,
     unsure: u64,
+    pace: KeyPace,
     /// Start time of the batch in flight.
     began: Option<Instant>,
     rests_until: Instant,
@@ -97,7 +96,7 @@ impl PlannedWorkReconciler {
                 progress.unsure += part.unsure;
                 progress.is_done = part.next.is_none();
                 (progress.next, progress.fault) = (part.next, None);
-                progress.rests_until = now.plus(rest_ms(part.scanned));
+                progress.pace = part.pace;
             }
             Err(why) => {
                 progress.fault = Some(why);
@@ -340,7 +339,7 @@ impl PlannedWorkReconciler {
                 split: looked.name.clone(),
                 process: progress.of.clone(),
                 from: progress.next.clone(),
-                keys: KEYS_PER_SECOND * PART_MS / 1_000,
+                pace: progress.pace,
                 chars,
             }));
         }

@@ -354,7 +354,7 @@ fn keys_are_deleted_only_by_the_recorded_process_and_while_the_other_half_has_it
             split: name("n"),
             process: Some(RunId::new("b")),
             from: None,
-            keys: 1_000,
+            pace: crate::planned_work::KeyPace::default(),
             chars: None,
         };
         let seen = |_| parted.seen.clone();

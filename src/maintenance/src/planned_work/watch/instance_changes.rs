@@ -522,6 +522,8 @@ impl PlannedWorkReconciler {
 const LEFT_POLL_MS: DurationMs = 5_000;
 /// Polling interval for the former primary of a split group, to which proxies may still write.
 const AWAITED_POLL_MS: DurationMs = 200;
+/// How long that interval also applies to the instances of a merged group.
+const MERGED_AWAITED_MS: DurationMs = 60_000;
 
 /// Fences instances that have left their groups, so that they do not serve clients.
 impl PlannedWorkReconciler {
@@ -534,7 +536,7 @@ impl PlannedWorkReconciler {
         membership: &Membership,
         former: &mut Vec<(Option<Instant>, GroupId, Address)>,
     ) {
-        for address in membership.left.keys() {
+        for (address, left) in &membership.left {
             match self.outsiders.fresh(*address, fleet.now) {
                 Some(Ok(info)) if must_detach(fleet.state, (group, membership), *address, info) => {
                     let run_id = info.run_id.clone();
@@ -542,9 +544,9 @@ impl PlannedWorkReconciler {
                 }
                 _ => {
                     let at = self.outsiders.seen.get(address).map(|(_, at)| *at);
-                    // Poll a split's former primary often: if it restarts as a primary, lagging
-                    // proxies would write to it.
-                    let is_awaited = fleet.state.former_primary(group) == Some(*address);
+                    // Poll often after a split or a merge: if the instance restarts as a primary, lagging proxies would write to it.
+                    let is_merged = left.was_merged && fleet.times.log.0.saturating_sub(left.at.0) < MERGED_AWAITED_MS;
+                    let is_awaited = is_merged || fleet.state.former_primary(group) == Some(*address);
                     let every_ms = if is_awaited { AWAITED_POLL_MS } else { LEFT_POLL_MS };
                     if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
                         former.push((at, group.id, *address));

@@ -184,6 +184,8 @@ pub(super) fn request() -> FleetRequest {
         overwrite: true,
         discard_data: Vec::new(),
         keep_foreign_keys: false,
+        drop_foreign_keys: false,
+        max_pause_ms: None,
         ignore_proxy: Vec::new(),
         beside_sentinels: false,
         admission: false,

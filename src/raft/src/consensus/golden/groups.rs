@@ -86,6 +86,7 @@ pub(super) fn group() -> Group {
         durability: None,
         failed_rewrites: BTreeMap::new(),
         is_supervised: false,
+        is_closing: false,
         noticed_lines: BTreeSet::new(),
         notes: Arc::default(),
         bridges: BTreeSet::from([v4(1)]),

@@ -88,7 +88,8 @@ fn members_commands() -> Vec<Command> {
 }
 
 fn membership() -> Membership {
-    let former = FormerMember { run_id: Some(run_id('c')), lineage: None, was_member: true, at: END };
+    let former =
+        FormerMember { run_id: Some(run_id('c')), lineage: None, was_member: true, was_merged: false, at: END };
     Membership {
         version: 290,
         since: END,
