@@ -40,6 +40,7 @@ fn every_kind_of_key_arrives_and_the_emptied_instances_stay_detached() {
     scene.release_hold();
     scene.expect(&["apply", "--yes", &scene.merged_file()], 0, "");
     scene.expect(&["plan", &scene.merged_file()], 0, "");
+    scene.expect(&["history"], 0, "merge of sigma-b-s1");
     writer.check(&scene);
 
     for redis in &scene.target {

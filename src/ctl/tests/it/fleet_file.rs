@@ -5,6 +5,7 @@ mod cancelled;
 mod clients;
 mod files;
 mod homes;
+mod merges;
 mod plans;
 mod pool_requests;
 mod proxies;

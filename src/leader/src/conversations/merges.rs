@@ -16,6 +16,7 @@ use cfgserver_maintenance::planned_work::{MergePhase, MergeTracker, MergedGroups
 use cfgserver_model::pools::{DesiredMerge, Merge};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, GroupName, Instant, Revision, Term};
+use cfgserver_protocol::WriteReply;
 use cfgserver_state::{Command, CommandOutcome, MergeStep, PlannedWorkChange, State};
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
@@ -79,7 +80,7 @@ impl MergeJob<'_> {
         let proposed =
             within(self.context, QUERY_TIMEOUT, self.context.propose(Command::Planned { change }, None)).await;
         match proposed.ok_or("the nodes did not commit a step in time")?.map_err(|error| error.to_string())? {
-            cfgserver_protocol::WriteReply::Outcome { outcome: CommandOutcome::Done { revision }, .. } => Ok(revision),
+            WriteReply::Outcome { outcome: CommandOutcome::Done { revision }, .. } => Ok(revision),
             _ => Err("the groups or the merge have changed".to_owned()),
         }
     }
@@ -124,6 +125,7 @@ pub async fn run_merges(context: &dyn LeaderContext, term: Term) {
                 running.push(run(MergeJob { context, term, groups, version: merge.version }));
             }
         }
+        context.merges().retain(|name| targets.contains_key(name) || backoffs.contains_key(name));
         let is_idle = running.is_empty() && state.merges().next().is_none();
         let revision = state.revision();
         drop(state);
@@ -142,8 +144,10 @@ pub async fn run_merges(context: &dyn LeaderContext, term: Term) {
 
 async fn run(job: MergeJob<'_>) -> (MergeJob<'_>, Result<(), Interruption>) {
     let result = if job.groups.source.is_closing {
-        let why = "its last step was interrupted".to_owned();
-        Err(closing::reopen_after_doubt(&job).await.err().unwrap_or(why).into())
+        let reopened = closing::reopen_after_doubt(&job).await;
+        // A source that is still closed is tried again without a backoff.
+        job.context.sleep(POLL_INTERVAL).await;
+        Err(reopened.err().unwrap_or_else(|| "its last step was interrupted".to_owned()).into())
     } else {
         attempt::run(job.clone()).await
     };
@@ -154,7 +158,7 @@ fn note_result(job: &MergeJob<'_>, result: Result<(), Interruption>, backoffs: &
     let name = job.name();
     let interruption = match result {
         Err(interruption) if job.record(&job.context.state()).is_some() => interruption,
-        _ => return job.context.merges().forget(name),
+        _ => return,
     };
     let last_ms = backoffs.get(name).map_or(0, |backoff| backoff.delay_ms);
     let (reasons, delay_ms, wait_ms) = match interruption {

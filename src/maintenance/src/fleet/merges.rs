@@ -197,21 +197,13 @@ fn go_on(draft: &mut FleetPlanDraft<'_>, groups: &MergedGroups, known: &Merge) {
         return draft.keep(&source.name, ValueChange::new("merge", into, "cancelled".to_owned()));
     }
     if known.stage != MergeStage::Copying || known.desired != groups.desired {
-        let before = if known.stage == MergeStage::Copying { describe(&known.desired) } else { "cancelled".to_owned() };
-        let value = ValueChange::new("merge", before, describe(&groups.desired));
+        let before =
+            if known.stage == MergeStage::Copying { known.desired.to_string() } else { "cancelled".to_owned() };
+        let value = ValueChange::new("merge", before, groups.desired.to_string());
         draft.plan.changes.push(FleetPlanLine::ChangeGroups { groups: vec![source.name.clone()], value });
         want(draft, groups);
     }
     let leaving = source.members.keys();
     let leaving = leaving.map(|at| PendingInstanceChange { group: source.name.clone(), instance: *at, leaves: true });
     draft.plan.unfinished.extend(leaving);
-}
-
-fn describe(merge: &DesiredMerge) -> String {
-    let mut text = format!("into {}, pausing up to {} ms", merge.into, merge.max_pause_ms);
-    if merge.drops_foreign_keys {
-        text.push_str(", dropping foreign keys");
-    }
-    text.extend(merge.ignored_proxies.iter().map(|proxy| format!(", ignoring {proxy}")));
-    text
 }

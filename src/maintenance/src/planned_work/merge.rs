@@ -155,8 +155,9 @@ impl MergeTracker {
         self.progress.entry(source.clone()).or_default()
     }
 
-    pub fn forget(&mut self, source: &GroupName) {
-        self.progress.remove(source);
+    /// Forgets the merges of all other sources.
+    pub fn retain(&mut self, is_kept: impl Fn(&GroupName) -> bool) {
+        self.progress.retain(|source, _| is_kept(source));
     }
 
     /// Adds the progress to the rows that the state has.

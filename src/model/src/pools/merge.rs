@@ -3,6 +3,7 @@
 //! The group that gives up its keys is the *source*, and the other one the *target*.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,16 @@ pub struct DesiredMerge {
 
 impl DesiredMerge {
     pub const DEFAULT_PAUSE_MS: DurationMs = 100;
+}
+
+impl fmt::Display for DesiredMerge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "into {}, pausing up to {} ms", self.into, self.max_pause_ms)?;
+        if self.drops_foreign_keys {
+            f.write_str(", dropping foreign keys")?;
+        }
+        self.ignored_proxies.iter().try_for_each(|proxy| write!(f, ", ignoring {proxy}"))
+    }
 }
 
 /// The record of a merge.

@@ -5,6 +5,7 @@ mod fleet;
 mod groups;
 mod history;
 mod joined;
+mod merges;
 mod names;
 mod noticed_lines;
 mod planned;

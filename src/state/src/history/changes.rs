@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::access::User;
-use cfgserver_model::pools::{self, Pool};
+use cfgserver_model::pools::{self, Merge, MergeStage, Pool};
 use cfgserver_model::text::truncate;
 use cfgserver_model::{
     Address, Credentials, Event, EventKind, Group, GroupConfig, GroupId, Membership, Node, NodeId, ReadOverride,
@@ -164,6 +164,7 @@ pub(super) fn collect(
                         object.option(&value.name, some(value.from), some(value.to));
                     }
                 }
+                merges(&mut object, old, new);
                 inherited(&mut object, &old.own, &new.own, now);
             }
             (None, Some(new)) => {
@@ -376,6 +377,20 @@ fn reads_text(reads: Option<&ReadOverride>) -> String {
         text.push_str(&format!(" \"{reason}\""));
     }
     text
+}
+
+/// Records who has started, changed or cancelled a merge. Its completion shows as the change of the pool's servers.
+fn merges(object: &mut ObjectRecorder<'_>, old: &Pool, new: &Pool) {
+    let text = |merge: &Merge| match merge.stage {
+        MergeStage::Copying => merge.desired.to_string(),
+        MergeStage::Cancelling | MergeStage::Withdrawing | MergeStage::Cancelled => "cancelled".to_owned(),
+    };
+    for (source, merge) in new.merges.iter() {
+        let before = old.merges.get(source).map(text);
+        if before != Some(text(merge)) {
+            object.option(&format!("merge of {source}"), before, Some(text(merge)));
+        }
+    }
 }
 
 fn pool_text(pool: &Pool) -> String {

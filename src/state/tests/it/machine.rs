@@ -4,6 +4,7 @@ mod differences;
 mod failovers;
 mod history;
 mod hosts;
+mod merges;
 mod pools;
 mod records;
 pub(crate) mod settings;

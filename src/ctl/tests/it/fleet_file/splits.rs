@@ -12,16 +12,16 @@ use cfgserver_state::proxies::Fork;
 use super::plans::{Cluster, request};
 
 /// A pool with these servers, each with the last byte of its instances' address.
-fn fleet(distribution: &str, servers: &[(&str, &str)]) -> String {
+pub(super) fn fleet(distribution: &str, servers: &[(&str, &str)]) -> String {
     let line = |(name, group): &(&str, &str)| format!("{{ name = \"{name}\", {group} }},\n");
     let servers: String = servers.iter().map(line).collect();
     format!("[pools.p]\ndistribution = \"{distribution}\"\nservers = [\n{servers}]\n")
 }
 
-const S1: (&str, &str) = ("s1", "instances = [\"10.1.0.1:1\", \"10.2.0.1:1\"]");
-const S2: (&str, &str) = ("s2", "instances = [\"10.1.0.2:1\", \"10.2.0.2:1\"]");
-const NEW1: (&str, &str) = ("b-s1", "instances = [\"10.1.0.3:1\", \"10.2.0.3:1\"]");
-const NEW2: (&str, &str) = ("b-s2", "instances = [\"10.1.0.4:1\", \"10.2.0.4:1\"]");
+pub(super) const S1: (&str, &str) = ("s1", "instances = [\"10.1.0.1:1\", \"10.2.0.1:1\"]");
+pub(super) const S2: (&str, &str) = ("s2", "instances = [\"10.1.0.2:1\", \"10.2.0.2:1\"]");
+pub(super) const NEW1: (&str, &str) = ("b-s1", "instances = [\"10.1.0.3:1\", \"10.2.0.3:1\"]");
+pub(super) const NEW2: (&str, &str) = ("b-s2", "instances = [\"10.1.0.4:1\", \"10.2.0.4:1\"]");
 
 fn cluster() -> Cluster {
     let mut cluster = Cluster::new();

@@ -27,7 +27,7 @@ fn notes() -> InstanceNotes {
     InstanceNotes {
         open: BTreeMap::from([(v4(1), run_id('a'))]),
         runs: runs.map(|(letter, state)| (run_id(letter), state)).into(),
-        waiting: BTreeMap::new(),
+        waiting: BTreeMap::from([(v4(2), "why".into())]),
     }
 }
 

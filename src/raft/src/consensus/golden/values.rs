@@ -275,6 +275,7 @@ pub(super) fn commands() -> Vec<Command> {
     ]);
     commands.extend(super::credentials::commands());
     commands.push(Command::NoticeLines { name: name("orders"), lines: super::noticed_lines::all() });
+    commands.extend(super::merges::commands());
     commands
 }
 

@@ -15,7 +15,7 @@ use cfgserver_state::{
 
 use super::{TestedState, at, member, name, proof, run_id};
 
-fn pool() -> PoolName {
+pub(super) fn pool() -> PoolName {
     PoolName::new("p").unwrap()
 }
 
@@ -24,7 +24,7 @@ fn server(text: &str) -> ServerName {
 }
 
 /// A pool with these servers, each with its group.
-fn apply(pool: &str, on: u64, servers: &[(&str, &str)]) -> FleetChange {
+pub(super) fn apply(pool: &str, on: u64, servers: &[(&str, &str)]) -> FleetChange {
     let servers = servers.iter().map(|(text, group)| PoolServer { name: server(text), weight: 1, group: name(group) });
     let config = Some(Arc::new(PoolConfig::new(RingConfig::default(), servers.collect())));
     FleetChange {
@@ -33,7 +33,7 @@ fn apply(pool: &str, on: u64, servers: &[(&str, &str)]) -> FleetChange {
     }
 }
 
-fn command(change: FleetChange) -> Command {
+pub(super) fn command(change: FleetChange) -> Command {
     let change = Box::new(change);
     Command::ApplyFleet { change }
 }
