@@ -40,8 +40,8 @@ pub use instance_changes::{
 use instance_changes::{group_lines, members_rows, unused_rows};
 pub use key_pace::KeyPace;
 pub use merge::{
-    Convergence, MergeInstance, MergeKey, MergePhase, MergeRow, MergeSurvey, MergeTracker, MergedGroups, Round,
-    RoundVerdict, in_sync_replicas,
+    Convergence, MergeInstance, MergePhase, MergeRow, MergeSurvey, MergeTracker, MergedGroups, Round, RoundVerdict,
+    in_sync_replicas,
 };
 pub use plan::{DrainBlocker, DrainBlockerKind, DrainPlan, on_hold_line};
 pub use regions::{

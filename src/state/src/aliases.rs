@@ -1,6 +1,7 @@
 //! The names of merged groups. Proxies that follow Sentinel's events know a server only by the name of its first group, so that name
 //! keeps leading to the server's primary.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{GroupAlias, Pool};
@@ -68,6 +69,9 @@ pub(super) fn follow_servers(state: &State, pool: &mut Pool, revision: Revision)
 
 /// Returns a `+switch-master` for each alias of a pool that leads to another address than before.
 pub(super) fn switch_events(before: &State, after: &State, pool: &Pool) -> Vec<Event> {
+    if pool.aliases.is_empty() {
+        return Vec::new();
+    }
     let switch = |(name, alias): (&GroupName, &GroupAlias)| {
         let known = before.group_named(name.as_str()).or_else(|| before.group_standing_in_for(name.as_str()));
         let from = known.map_or(alias.former, |group| group.primary);
@@ -75,5 +79,9 @@ pub(super) fn switch_events(before: &State, after: &State, pool: &Pool) -> Vec<E
         let kind = EventKind::Switch { group: name.clone(), from, to: group.primary };
         Some(Event { revision: Some(group.primary_changed_at().max(alias.since)), group: Some(group.id), kind })
     };
-    pool.aliases.iter().filter_map(switch).collect()
+    // A failed host may have a thousand primaries, so look up only the aliases of those that have moved.
+    let moved: BTreeSet<&GroupName> = after.moved_since(before.revision()).map(|group| &group.name).collect();
+    let may_differ =
+        |(_, alias): &(&GroupName, &GroupAlias)| alias.since > before.revision() || moved.contains(&alias.group);
+    pool.aliases.iter().filter(may_differ).filter_map(switch).collect()
 }

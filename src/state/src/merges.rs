@@ -223,7 +223,7 @@ pub(super) fn apply(
 fn complete(change: &mut ApplyContext<'_>, pool: &Pool, source: &Group, target: &Group) -> Result<(), Rejection> {
     let own = pool.config.servers.iter().filter(|server| server.group == source.name);
     let servers: BTreeSet<ServerName> = own.map(|server| server.name.clone()).collect();
-    let first = servers.first().cloned().ok_or(Rejection::Moved)?;
+    let named = server_known_as(pool, &source.name, &servers).ok_or(Rejection::Moved)?;
     let mut config = PoolConfig::clone(&pool.config);
     config.regroup(&servers, &target.name);
     let mut pool = pool.with_config(Arc::new(config), change.revision);
@@ -234,13 +234,15 @@ fn complete(change: &mut ApplyContext<'_>, pool: &Pool, source: &Group, target: 
     for alias in aliases.values_mut().filter(|alias| alias.group == source.name) {
         *alias = moved(alias.server.clone());
     }
-    aliases.insert(source.name.clone(), moved(first));
+    aliases.insert(source.name.clone(), moved(named));
     // A cancelled merge into the source has lost its target.
     Arc::make_mut(&mut pool.merges).retain(|_, merge| merge.desired.into != source.name);
 
     let membership = with_former_members(change, source, target.id);
     change.take(source.id);
     change.emit(source.id, EventKind::Unmonitor(primary_of(source)));
+    // Agents ignore a group whose version goes back, and the source's name now answers with the target's.
+    change.put(target.clone());
     change.put_membership(target.id, membership);
     change.put_pool(pool);
     // A later split under the source's name is a new one, not one that an operator has cancelled.
@@ -248,6 +250,18 @@ fn complete(change: &mut ApplyContext<'_>, pool: &Pool, source: &Group, target: 
         Arc::make_mut(file).splits.remove(&source.name);
     }
     Ok(())
+}
+
+/// Returns the one of a group's `servers` that proxies know by the group's name. If the name followed another server through a later
+/// split, they would send this server's keys to the wrong half.
+fn server_known_as(pool: &Pool, group: &GroupName, servers: &BTreeSet<ServerName>) -> Option<ServerName> {
+    let is_namesake = |server: &&ServerName| {
+        server.as_str() == group.as_str() || pool.name.group_name_for(server).is_ok_and(|name| name == *group)
+    };
+    let with_alias = pool.aliases_by_server();
+    let own =
+        servers.iter().find(is_namesake).or_else(|| servers.iter().find(|server| !with_alias.contains_key(server)));
+    own.or(servers.first()).cloned()
 }
 
 /// Returns the target's membership with all instances of the source as former members, which the leader keeps detached.

@@ -1,8 +1,8 @@
 //! Builds the topology documents that proxies route by, from the replicated state.
 
 use bytes::Bytes;
-use cfgserver_model::Address;
 use cfgserver_model::pools::{Pool, PoolServer, ReadReplica, Topology, TopologyReads, TopologyServer};
+use cfgserver_model::{Address, GroupName};
 
 use crate::{Regions, State};
 
@@ -12,6 +12,7 @@ impl State {
         // A server in a pending split already has its future group's name, so that at the cutover its proxies switch to
         // the right one of the two primaries.
         let config = pool.desired_config();
+        let aliases = pool.aliases_by_server();
         let server = |server: &PoolServer| {
             let name = server.group.as_str();
             let group = self.group_named(name).or_else(|| self.group_before_split(name));
@@ -22,7 +23,7 @@ impl State {
                 weight: if part_of.is_some() { 0 } else { server.weight },
                 part_of,
                 group: server.group.clone(),
-                alias: Some(pool.announced_group(server)).filter(|name| **name != server.group).cloned(),
+                alias: aliases.get(&server.name).map(|name| GroupName::clone(name)),
                 ip: primary.ip,
                 port: primary.port,
             })

@@ -80,6 +80,8 @@ fn a_pool_is_merged_and_split_again_behind_its_proxy() {
     std::fs::write(agent.file("n.yml"), template).unwrap();
     agent.start();
     let writer = Writer::start(&scene, move |_| Client::connect(port).ok());
+    // This gives the source a later version than the target's.
+    scene.expect(&["switchover", SOURCE], 0, "");
     scene.expect(&["apply", "--yes", &scene.merged_file()], 0, "");
     writer.await_round();
 
@@ -94,6 +96,7 @@ fn a_pool_is_merged_and_split_again_behind_its_proxy() {
     );
     scene.await_no_work();
     writer.check(&scene);
+    assert_eq!(agent.logged(&["outdated version"]), 0);
     assert!(scene.source.iter().any(|redis| redis.port == scene.cluster.nodes[0].primary_of(SOURCE)));
     scene.expect(&["apply", "--yes", "--allow-revert", &scene.merged_file()], 0, "");
 }
@@ -101,11 +104,12 @@ fn a_pool_is_merged_and_split_again_behind_its_proxy() {
 fn leader_dies_at(point: FailPoint) {
     let Some(mut scene) = Scene::start(Lab::with_stop_points(), 3) else { return };
     let writer = Writer::direct(&scene);
-    let leader = scene.cluster.leader();
-    scene.cluster.nodes[leader].stop_at(point.name());
+    // Only a leader reaches the point, but on a busy machine that may be any of the nodes.
+    scene.cluster.nodes.iter().for_each(|node| node.stop_at(point.name()));
     scene.begin_merge();
-    wait_until("the leader has ended", LIMIT, || !scene.cluster.nodes[leader].is_running());
-    scene.cluster.nodes.remove(leader);
+    wait_until("the leader has ended", LIMIT, || scene.cluster.nodes.iter_mut().any(|node| !node.is_running()));
+    scene.cluster.nodes.iter().for_each(|node| node.disarm());
+    scene.cluster.nodes.retain_mut(|node| node.is_running());
     scene.await_merge();
     writer.check(&scene);
     wait_until("the instances are detached", FAILOVER, || {
@@ -233,4 +237,16 @@ fn keys_move_to_a_later_release_but_not_to_an_earlier_one() {
     let writer = Writer::direct(&scene);
     scene.expect(&["apply", "--yes", &scene.merged_file()], 0, "");
     writer.check(&scene);
+}
+
+#[test]
+fn a_consumer_that_waits_on_a_stream_does_not_hold_the_merge_up() {
+    let Some(program) = release("8") else { return };
+    let Some(scene) = Scene::with_programs(Lab::open(), 1, [&program; 2]) else { return };
+    let [stream] = scene.source_keys("jobs");
+    scene.source[0].call(&["XGROUP", "CREATE", &stream, "workers", "$", "MKSTREAM"]);
+    let mut consumer = scene.source[0].client().unwrap();
+    consumer.send(&["XREADGROUP", "GROUP", "workers", "one", "BLOCK", "0", "STREAMS", &stream, ">"]).unwrap();
+    scene.expect(&["apply", "--yes", &scene.merged_file()], 0, "");
+    assert_eq!(scene.cluster.nodes[0].log_text().matches("order=take back").count(), 0);
 }

@@ -12,6 +12,7 @@ use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
 use crate::conversations::order_authority::yield_if_replaced;
+use crate::conversations::visits::read_info;
 use crate::conversations::{Fence, InstanceConnection, LeaderContext, QUERY_TIMEOUT, Request};
 
 /// A key that does not exist, for testing whether the nodes' user may send a command.
@@ -134,8 +135,22 @@ impl<'a> KeyConnection<'a> {
     /// Adapts the pace to the commands since the last call, and rests if they have kept the clients waiting.
     pub(super) async fn rest(&mut self, pace: &mut KeyPace) {
         let rest_ms = pace.adapt(std::mem::take(&mut self.longest_ms).saturating_sub(self.network_ms));
-        if rest_ms > 0 {
-            self.context.sleep(Duration::from_millis(rest_ms)).await;
+        self.sleep(rest_ms).await;
+    }
+
+    /// Like [`Self::rest`], but also while the replicas cannot follow the deletions.
+    pub(super) async fn rest_after_deleting(&mut self, pace: &mut KeyPace) -> Result<(), String> {
+        let replies = self.ask(&[request(["INFO"])], QUERY_TIMEOUT).await?;
+        let info = read_info(replies.first()).map_err(|error| error.to_string())?;
+        let lags = info.replicas.iter().map(|line| info.primary_offset.saturating_sub(line.offset));
+        self.sleep(KeyPace::rest_for_lag(lags.max().unwrap_or(0))).await;
+        self.rest(pace).await;
+        Ok(())
+    }
+
+    async fn sleep(&mut self, ms: DurationMs) {
+        if ms > 0 {
+            self.context.sleep(Duration::from_millis(ms)).await;
         }
     }
 }

@@ -8,12 +8,12 @@ mod source;
 mod survey;
 mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
 use cfgserver_maintenance::planned_work::{MergePhase, MergeTracker, MergedGroups};
-use cfgserver_model::pools::{DesiredMerge, Merge};
+use cfgserver_model::pools::{DesiredMerge, Merge, MergeStage};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, GroupName, Instant, Revision, Term};
 use cfgserver_protocol::WriteReply;
@@ -94,7 +94,8 @@ impl MergeJob<'_> {
 /// When a merge may be attempted again.
 struct Backoff {
     /// What was asked of the merge. An operator's change ends the backoff.
-    of: (Revision, DesiredMerge),
+    version: Revision,
+    desired: DesiredMerge,
     until: Instant,
     delay_ms: DurationMs,
 }
@@ -112,20 +113,27 @@ pub async fn run_merges(context: &dyn LeaderContext, term: Term) {
         backoffs.retain(|name, backoff| {
             let mut merges = state.merges();
             merges.any(|(_, source, merge)| {
-                source == name && (merge.version, &merge.desired) == (backoff.of.0, &backoff.of.1)
+                source == name && (merge.version, &merge.desired) == (backoff.version, &backoff.desired)
             })
         });
+        let mut queued = BTreeSet::new();
         for (pool, name, merge) in state.merges() {
             let Some(groups) = MergedGroups::of(&state, pool, name, &merge.desired) else { continue };
             let is_due = now >= ready_at && backoffs.get(name).is_none_or(|backoff| now >= backoff.until);
-            let has_turn = targets.len() < MERGES_AT_ONCE && targets.values().all(|busy| *busy != merge.desired.into);
             // A source that an earlier attempt has left closed may be refusing writes, so it waits for nothing.
-            if !targets.contains_key(name) && (groups.source.is_closing || is_due && has_turn) {
+            if targets.contains_key(name) || !(is_due || groups.source.is_closing) {
+                continue;
+            }
+            let needs_turn = merge.stage == MergeStage::Copying && !groups.source.is_closing;
+            let is_busy = targets.len() >= MERGES_AT_ONCE || targets.values().any(|busy| *busy == merge.desired.into);
+            if needs_turn && is_busy {
+                queued.insert(name.clone());
+            } else {
                 targets.insert(name.clone(), merge.desired.into.clone());
                 running.push(run(MergeJob { context, term, groups, version: merge.version }));
             }
         }
-        context.merges().retain(|name| targets.contains_key(name) || backoffs.contains_key(name));
+        context.merges().note_turns(|name| targets.contains_key(name) || backoffs.contains_key(name), queued);
         let is_idle = running.is_empty() && state.merges().next().is_none();
         let revision = state.revision();
         drop(state);
@@ -171,8 +179,11 @@ fn note_result(job: &MergeJob<'_>, result: Result<(), Interruption>, backoffs: &
     };
     job.context.merges().of(name).phase = MergePhase::Preparing;
     job.show_waits(reasons);
-    let of = (job.version, job.groups.desired.clone());
-    backoffs.insert(name.clone(), Backoff { of, until: job.context.now().plus(wait_ms), delay_ms });
+    let desired = job.groups.desired.clone();
+    backoffs.insert(
+        name.clone(),
+        Backoff { version: job.version, desired, until: job.context.now().plus(wait_ms), delay_ms },
+    );
 }
 
 /// Fails with the first error reply.

@@ -35,7 +35,7 @@ pub async fn clean_up_batch(
     while let Some(batch) = connection.scan(result.next.as_ref(), result.pace).await? {
         delete_others(context, (order, &group.name), &mut connection, &batch, &mut result).await?;
         result.next = batch.next;
-        connection.rest(&mut result.pace).await;
+        connection.rest_after_deleting(&mut result.pace).await?;
         if result.next.is_none() || context.now() >= until {
             break;
         }

@@ -92,6 +92,7 @@ pub(super) fn sources(draft: &FleetPlanDraft<'_>) -> Vec<GroupName> {
 pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) -> PoolConfig {
     let targets = targets(draft.request, pool);
     let mut config = wanted.clone();
+    let mut planned_bytes: BTreeMap<&GroupName, u64> = BTreeMap::new();
     for (source, target) in &targets {
         let own = pool.config.servers.iter().filter(|server| server.group == *source);
         config.regroup(&own.map(|server| server.name.clone()).collect(), source);
@@ -100,8 +101,10 @@ pub(super) fn plan(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &Po
             continue;
         };
         if let Some(survey) = draft.input.merges.get(source) {
-            let next = targets.get(target);
-            begin(draft, MergedGroups { chars: survey.chars, ..groups }, survey, next);
+            let planned = planned_bytes.entry(target).or_default();
+            let survey = MergeSurvey { other_bytes: *planned, ..survey.clone() };
+            *planned += survey.bytes_of(&groups.source);
+            begin(draft, MergedGroups { chars: survey.chars, ..groups }, &survey, targets.get(target));
         } else if let Some(known) = known {
             go_on(draft, &groups, known);
         }
@@ -143,13 +146,14 @@ fn begin(draft: &mut FleetPlanDraft<'_>, groups: MergedGroups, survey: &MergeSur
         blockers.extend(why.map(|why| format!("{}: {why}", group.name)));
     }
     if !blockers.is_empty() {
-        blockers.push(format!(
-            "If losing its keys is acceptable (a cache): {}",
-            shell::option("--allow-key-moves", &pool.name)
-        ));
+        if survey.primary_of(source).is_some_and(|primary| primary.info.memory.evicts) {
+            let option = shell::option("--allow-key-moves", &pool.name);
+            blockers.push(format!("If losing its keys is acceptable (a cache): {option}"));
+        }
         return refuse(draft, &groups, blockers);
     }
-    let (keys, bytes) = survey.primary_of(source).map_or((0, 0), |found| (found.info.keys, found.info.memory.used));
+    let keys = survey.primary_of(source).map_or(0, |found| found.info.keys);
+    let bytes = survey.bytes_of(source);
     draft.plan.changes.push(FleetPlanLine::MergeGroup {
         pool: pool.name.clone(),
         group: source.name.clone(),

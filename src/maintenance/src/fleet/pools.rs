@@ -111,6 +111,7 @@ fn existing(draft: &mut FleetPlanDraft<'_>, pool: &Arc<Pool>, wanted: &PoolConfi
 /// with the old groups.
 fn against_forks(draft: &FleetPlanDraft<'_>, present: &Pool, config: &PoolConfig) -> Option<Vec<String>> {
     let pool = &present.name;
+    let aliases = present.aliases_by_server();
     for (proxy, fork) in (draft.input.forks)(pool) {
         if let Some(why) = fork.ring_obstacle(&config.rules) {
             return Some(vec![format!("proxy {proxy} could not load pool {pool}: {why}.")]);
@@ -118,7 +119,7 @@ fn against_forks(draft: &FleetPlanDraft<'_>, present: &Pool, config: &PoolConfig
         let shape = |server: &'_ PoolServer| {
             fork.obstacle(ServerShape {
                 name: server.name.as_str(),
-                group: present.announced_group(server).as_str(),
+                group: aliases.get(&server.name).copied().unwrap_or(&server.group).as_str(),
                 weight: server.weight,
                 is_part: config.parts.contains_key(&server.name),
             })

@@ -322,7 +322,8 @@ impl PlannedStatus {
 
     /// Whether a joining instance is in a full resync, or a merge is copying keys.
     pub fn is_copying(&self) -> bool {
-        let copies = |row: &MergeRow| row.phase != MergePhase::Preparing && !row.is_held();
+        let copies =
+            |row: &MergeRow| ![MergePhase::Preparing, MergePhase::Queued].contains(&row.phase) && !row.is_held();
         self.groups.iter().any(|row| row.phase == MembersPhase::Copying) || self.merges.iter().any(copies)
     }
 

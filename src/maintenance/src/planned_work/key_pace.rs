@@ -15,6 +15,8 @@ const KEYS_MAX: u64 = 2_000;
 const QUICK_MS: DurationMs = 2;
 const SLOW_MS: DurationMs = 4;
 const REST_MS_MAX: DurationMs = 100;
+/// A quarter of the buffer that Redis allows a replica for long.
+const LAG_BYTES_MAX: u64 = 16 << 20;
 
 impl Default for KeyPace {
     fn default() -> Self {
@@ -26,6 +28,12 @@ impl KeyPace {
     /// Returns the number of keys for the next batch.
     pub fn keys(self) -> u64 {
         self.keys
+    }
+
+    /// Returns how long deletions rest after each batch while a replica lags by so much. At full speed they could overflow its buffer on
+    /// a slow link, which costs a full resync. They never stop, because the lag may be the clients' own.
+    pub fn rest_for_lag(lag_bytes: u64) -> DurationMs {
+        if lag_bytes > LAG_BYTES_MAX { REST_MS_MAX } else { 0 }
     }
 
     /// Adapts to the time of the last batch's longest command, without the network's round trip. Returns how long the instance is

@@ -12,17 +12,17 @@
 mod checks;
 mod rounds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::pools::MergeStage;
 use cfgserver_model::text::count;
 use cfgserver_model::{DurationMs, GroupName, Instant, Timestamp, is_default};
 use cfgserver_state::State;
-pub use checks::{MergeInstance, MergeKey, MergeSurvey, MergedGroups, in_sync_replicas};
+pub use checks::{MergeInstance, MergeSurvey, MergedGroups, in_sync_replicas};
 pub use rounds::{Convergence, Round, RoundVerdict};
 use serde::{Deserialize, Serialize};
 
-use super::document::PlannedRow;
+use super::document::{PlannedRow, STUCK_AFTER_MS};
 
 /// Status of a merge in `CFG CHANGES`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub enum MergePhase {
     /// The copy has yet to begin, or to begin again.
     #[default]
     Preparing,
+    /// Other merges go first.
+    Queued,
     Copying,
     /// All keys were copied once, and those that change are copied again.
     CatchingUp,
@@ -78,6 +80,7 @@ impl PlannedRow for MergeRow {
         let Self { group, into, .. } = self;
         let step = match self.phase {
             MergePhase::Preparing => "preparing".to_owned(),
+            MergePhase::Queued => "waiting for other merges".to_owned(),
             MergePhase::Copying => {
                 format!("{} of {} copied", self.keys_copied, count(self.keys.max(self.keys_copied), "key"))
             }
@@ -114,6 +117,7 @@ pub(super) fn merge_rows(state: &State) -> Vec<MergeRow> {
 #[derive(Debug, Default)]
 pub struct MergeTracker {
     progress: BTreeMap<GroupName, MergeProgress>,
+    queued: BTreeSet<GroupName>,
     /// No source is closed before this time, so that the proxies are done with one merge before the next.
     pub closes_from: Instant,
 }
@@ -155,14 +159,26 @@ impl MergeTracker {
         self.progress.entry(source.clone()).or_default()
     }
 
-    /// Forgets the merges of all other sources.
-    pub fn retain(&mut self, is_kept: impl Fn(&GroupName) -> bool) {
+    /// Records which merges wait for their turn, and forgets the progress of those that are neither running nor to be repeated.
+    pub fn note_turns(&mut self, is_kept: impl Fn(&GroupName) -> bool, queued: BTreeSet<GroupName>) {
         self.progress.retain(|source, _| is_kept(source));
+        self.queued = queued;
+    }
+
+    /// Returns why a running merge is stuck, if it should therefore give its turn to a waiting one.
+    pub fn turn_blocker(&self, source: &GroupName, now: Instant) -> Option<String> {
+        let progress = self.progress.get(source)?;
+        let is_stuck = now.since(progress.waiting_since) >= STUCK_AFTER_MS && !progress.waits.is_empty();
+        (is_stuck && !self.queued.is_empty()).then(|| format!("other merges go first. {}", progress.waits.join("; ")))
     }
 
     /// Adds the progress to the rows that the state has.
     pub(super) fn update(&self, rows: &mut Vec<MergeRow>, now: Instant) {
         for row in rows.iter_mut() {
+            if self.queued.contains(row.group.as_str()) {
+                row.phase = MergePhase::Queued;
+                continue;
+            }
             let Some(progress) = self.progress.get(row.group.as_str()) else { continue };
             row.waits.clone_from(&progress.waits);
             row.waits_ms = if row.waits.is_empty() { 0 } else { now.since(progress.waiting_since) };

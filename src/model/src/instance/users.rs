@@ -43,6 +43,14 @@ impl InstanceUsers {
     /// The user of clients that give no user name.
     pub const DEFAULT_USER: &str = "default";
 
+    /// Returns the rules of a user in an order that is the same on every instance. Selectors stay as they are.
+    pub fn in_normal_order<'a>(rules: &[&'a str]) -> Vec<&'a str> {
+        let (own, selectors) =
+            rules.split_at(rules.iter().position(|rule| rule.starts_with('(')).unwrap_or(rules.len()));
+        let (commands, others): (Vec<&str>, Vec<&str>) = own.iter().partition(|rule| rule.starts_with(['+', '-']));
+        others.into_iter().chain(rights::sort_commands(commands.into_iter())).chain(selectors.iter().copied()).collect()
+    }
+
     /// Parses the lines of `ACL LIST`: `user NAME on #HASH RULES`.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let user = |line: &'a str| {
@@ -169,6 +177,13 @@ mod tests {
         assert_eq!(replica.rights_differences(&primary).collect::<Vec<_>>(), [("certified", RightsDifference::Other)]);
         assert_eq!(replica.missing_from(&primary).collect::<Vec<_>>(), ["shop"]);
         assert!(!primary.has("certified"));
+    }
+
+    #[test]
+    fn the_order_in_which_redis_lists_commands_makes_no_difference() {
+        let normal = |rules: &'static str| InstanceUsers::in_normal_order(&rules.split(' ').collect::<Vec<_>>());
+        assert_eq!(normal("on ~* -@all +scan +info"), normal("on ~* -@all +info +scan"));
+        assert_ne!(normal("on -@all +scan (+info ~a)"), normal("on -@all +info (+scan ~a)"));
     }
 
     #[test]

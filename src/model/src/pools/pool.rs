@@ -109,12 +109,16 @@ impl Pool {
         Arc::new(config)
     }
 
-    /// Returns the name under which a proxy that follows Sentinel's events knows a server: that of a group that it had before a merge,
-    /// or else that of its group.
-    pub fn announced_group<'a>(&'a self, server: &'a PoolServer) -> &'a GroupName {
-        let own = self.aliases.iter().filter(|(_, alias)| alias.server == server.name).map(|(name, _)| name);
-        // After several merges, prefer the name that NetEase's proxy places the keys by.
-        own.max_by_key(|name| name.as_str() == server.name.as_str()).unwrap_or(&server.group)
+    /// Returns the aliases under which proxies that follow Sentinel's events know the servers of merged groups.
+    pub fn aliases_by_server(&self) -> BTreeMap<&ServerName, &GroupName> {
+        let mut found = BTreeMap::new();
+        for (name, alias) in self.aliases.iter() {
+            // After several merges, prefer the name that NetEase's proxy places the keys by.
+            if name.as_str() == alias.server.as_str() || !found.contains_key(&alias.server) {
+                found.insert(&alias.server, name);
+            }
+        }
+        found
     }
 
     /// Returns the pool as restored from a backup, with all versions raised to `revision`. Proxies

@@ -12,7 +12,7 @@ use futures_util::future::try_join;
 use tracing::info;
 
 use super::closing::{self, ClosingOutcome};
-use super::source::{Backlog, Source};
+use super::source::{Backlog, Consumers, Source};
 use super::target::Target;
 use super::{Interruption, MergeJob, POLL_INTERVAL, survey};
 use crate::conversations::{LeaderObservations, may_send_orders};
@@ -55,7 +55,7 @@ pub(super) async fn run(mut job: MergeJob<'_>) -> Result<(), Interruption> {
         while job.is_paused()? {
             context.sleep(POLL_INTERVAL).await;
         }
-        position = target.purge(position.as_ref(), merge.copies > 0).await?;
+        position = target.purge(position.as_ref(), &merge).await?;
         if position.is_none() {
             break;
         }
@@ -188,7 +188,7 @@ impl Copier<'_> {
     /// Copies all that has changed before this call.
     pub(super) async fn round(&mut self, pass: Pass) -> Result<Round, String> {
         let began = self.job.context.now();
-        self.source.find_changes().await?;
+        self.source.find_changes(Consumers::MayHaveRun).await?;
         let mut backlog = self.source.take_changes();
         self.copy(&mut backlog, pass).await?;
         let (replicas_ms, lagging_replica) = self.settle(pass).await?;
@@ -223,6 +223,8 @@ impl Copier<'_> {
         let job = self.job;
         let mut convergence = Convergence::default();
         loop {
+            let held_for = job.context.merges().turn_blocker(job.name(), job.context.now());
+            held_for.map_or(Ok(()), Err)?;
             self.wait(0).await?;
             let round = self.round(Pass::Round).await?;
             let state = job.context.state();

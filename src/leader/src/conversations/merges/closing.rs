@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use super::MergeJob;
 use super::attempt::{Copier, Pass};
+use super::source::Consumers;
 use crate::conversations::orders::send_order;
 use crate::conversations::visits::VISIT_TIMEOUT;
 use crate::conversations::{Fence, InFlightGuard, LeaderContext, OrderConnection, all, visit, within};
@@ -34,6 +35,14 @@ pub(super) enum ClosingOutcome {
     Merged,
     /// The source takes writes again, for this reason, and the rounds can go on.
     Reopened(String),
+}
+
+enum HandOver {
+    /// The source has stepped down, and the target has all its writes.
+    Done {
+        pause_ms: DurationMs,
+    },
+    TooSlow(String),
 }
 
 /// Whether a source may be closed now. If so, the others wait.
@@ -57,8 +66,8 @@ pub(super) async fn close(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> 
     let handed_over = within(context, limit, hand_over(copier, max_pause_ms)).await;
     let pause_ms =
         match handed_over.unwrap_or_else(|| Err("an instance did not answer during the last round".to_owned())) {
-            Ok(Ok(pause_ms)) => pause_ms,
-            Ok(Err(why)) => return reopen(job).await.map(|()| ClosingOutcome::Reopened(why)),
+            Ok(HandOver::Done { pause_ms }) => pause_ms,
+            Ok(HandOver::TooSlow(why)) => return reopen(job).await.map(|()| ClosingOutcome::Reopened(why)),
             Err(why) => return reopen(job).await.and(Err(why)),
         };
     context.merges().of(job.name()).complete(&job.groups);
@@ -67,36 +76,38 @@ pub(super) async fn close(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> 
     info!(target: "cfgserver::control", group = %job.name(), into = %job.groups.target.name, pause_ms, "merge completed");
     detach(job).await;
     drop(under_way);
-    disconnect_stragglers(job).await;
+    release_former_primary(job).await;
     Ok(ClosingOutcome::Merged)
 }
 
-/// Stops the source's writes once the target has them all. Returns how long they have been paused, or why the source must be reopened.
-async fn hand_over(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> Result<Result<DurationMs, String>, String> {
+/// Stops the source's writes once the target has them all.
+async fn hand_over(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> Result<HandOver, String> {
     let job = copier.job;
     let context = job.context;
     let mut connection = open(job, job.groups.source.primary).await?;
     // Copy what has changed during the commit, so that the clients do not wait for that.
     let round = copier.round(Pass::Closing(context.now().plus(max_pause_ms))).await?;
     if round.took_ms > max_pause_ms || round.lagging_replica.is_some() {
-        return Ok(Err(round.obstacle(job.name(), max_pause_ms)));
+        return Ok(HandOver::TooSlow(round.obstacle(job.name(), max_pause_ms)));
     }
     let paused_at = context.now();
     order_source(job, connection.as_mut(), &Order::Pause { ms: max_pause_ms }).await?;
     let round = copier.round(Pass::Closing(paused_at.plus(max_pause_ms))).await?;
     let lags = round.lagging_replica.is_some() && !defects::is_on(Mutation::MergeWithoutReplicas);
     if context.now().since(paused_at) > max_pause_ms || lags {
-        return Ok(Err(round.obstacle(job.name(), max_pause_ms)));
+        return Ok(HandOver::TooSlow(round.obstacle(job.name(), max_pause_ms)));
     }
     let info = order_source(job, connection.as_mut(), &Order::StepDown { to: job.groups.target.primary }).await?;
     if !info.is_some_and(|info| info.has_stepped_down()) {
         return Err(format!("{} has not stepped down", job.groups.source.primary));
     }
-    copier.source.find_changes().await?;
+    let consumers =
+        if context.now().since(paused_at) < max_pause_ms { Consumers::Paused } else { Consumers::MayHaveRun };
+    copier.source.find_changes(consumers).await?;
     if copier.source.changed_count() > 0 {
-        return Ok(Err(format!("the pause of {} ran out before its last step", job.name())));
+        return Ok(HandOver::TooSlow(format!("the pause of {} ran out before its last step", job.name())));
     }
-    Ok(Ok(context.now().since(paused_at)))
+    Ok(HandOver::Done { pause_ms: context.now().since(paused_at) })
 }
 
 async fn open(job: &MergeJob<'_>, address: Address) -> Result<Box<dyn OrderConnection>, String> {
@@ -162,15 +173,20 @@ async fn detach(job: &MergeJob<'_>) {
     all::<_, ()>(visits).await;
 }
 
-async fn disconnect_stragglers(job: &MergeJob<'_>) {
+/// Disconnects the clients that have come back, and lifts the minimum of replicas, which would hinder the instance in its next use.
+async fn release_former_primary(job: &MergeJob<'_>) {
     let Ok(process) = source_process(job) else { return };
     let source = &job.groups.source;
     let is_detached = |_: &State, info: &InstanceInfo| info.is_detached();
     let fence = Fence { context: job.context, process, is_desired: &is_detached, timeout: Fence::ORDER_TIMEOUT };
-    for delay_ms in DISCONNECTS_MS {
+    let mut orders = DISCONNECTS_MS.map(|delay_ms| (delay_ms, Order::CloseClients)).to_vec();
+    if source.manages_minimum() {
+        orders.push((0, Order::Require { replicas: 0 }));
+    }
+    for (delay_ms, order) in orders {
         job.context.sleep(Duration::from_millis(delay_ms)).await;
         if let Ok(mut connection) = open(job, source.primary).await {
-            _ = send_order(fence, job.term, (source, source.primary), connection.as_mut(), &Order::CloseClients).await;
+            _ = send_order(fence, job.term, (&job.groups.target, source.primary), connection.as_mut(), &order).await;
         }
     }
 }

@@ -30,8 +30,9 @@ const CHANGED_KEYS_MAX: usize = 2_000_000;
 /// The keys that are still to be copied in a scan or a round.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Where the scan continues: `Some(None)` at its beginning, and `None` if there is nothing to scan.
-    scan: Option<Option<ScanPosition>>,
+    is_scanning: bool,
+    /// Where the scan continues; `None` at its beginning.
+    position: Option<ScanPosition>,
     /// Keys whose sizes are not known yet, by database.
     listed: VecDeque<(u32, Vec<Bytes>)>,
     /// Keys that fit into one pipeline, by database.
@@ -42,8 +43,16 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub(super) fn of_all_keys() -> Self {
-        Self { scan: Some(None), ..Self::default() }
+        Self { is_scanning: true, ..Self::default() }
     }
+}
+
+/// Whether the consumer groups of streams may have changed since the last round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Consumers {
+    MayHaveRun,
+    /// Writes were paused all the time. The counters may have changed anyway, because a blocked read that ends counts as a call.
+    Paused,
 }
 
 /// The source's primary, with tracking turned on.
@@ -58,6 +67,8 @@ pub(super) struct Source<'a> {
     consumer_calls: String,
     streams: BTreeSet<Bytes>,
     changed: BTreeSet<Bytes>,
+    /// How many of the changed keys are only streams whose consumer groups may have changed.
+    idle_streams: u64,
     changed_since: Instant,
     listened_at: Instant,
 }
@@ -81,6 +92,7 @@ impl<'a> Source<'a> {
             consumer_calls: String::new(),
             streams: BTreeSet::new(),
             changed: BTreeSet::new(),
+            idle_streams: 0,
             changed_since: now,
             listened_at: now,
         };
@@ -134,16 +146,14 @@ impl<'a> Source<'a> {
         self.listened_at = self.job.context.now();
         if self.changed.len() > CHANGED_KEYS_MAX {
             let rate = self.changed.len() as u64 * 1_000 / self.listened_at.since(self.changed_since).max(1);
-            return Err(format!(
-                "clients change {rate} keys a second in {}, more than the copy can follow",
-                self.job.name()
-            ));
+            let name = self.job.name();
+            return Err(format!("too many changed keys of {name} wait for their copy: clients change {rate} a second"));
         }
         Ok(())
     }
 
     /// Learns of every change before this call, including those that tracking does not report.
-    pub(super) async fn find_changes(&mut self) -> Result<(), String> {
+    pub(super) async fn find_changes(&mut self, consumers: Consumers) -> Result<(), String> {
         let name = self.job.name();
         let (keyspace, commandstats) = self.read_counters().await?;
         if calls_of(&commandstats, WHOLESALE) != self.wholesale_calls {
@@ -153,9 +163,11 @@ impl<'a> Source<'a> {
             return Err(format!("{name} has got keys in database {new}"));
         }
         let consumer_calls = calls_of(&commandstats, CONSUMER_COMMANDS);
-        if consumer_calls != self.consumer_calls {
+        if consumers == Consumers::MayHaveRun && consumer_calls != self.consumer_calls {
             self.consumer_calls = consumer_calls;
+            let known = self.changed.len();
             self.changed.extend(self.streams.iter().cloned());
+            self.idle_streams += (self.changed.len() - known) as u64;
         }
         self.listen().await
     }
@@ -164,6 +176,7 @@ impl<'a> Source<'a> {
     pub(super) fn take_changes(&mut self) -> Backlog {
         let keys: Vec<Bytes> = std::mem::take(&mut self.changed).into_iter().collect();
         let mut backlog = Backlog::default();
+        backlog.round.idle_streams = std::mem::take(&mut self.idle_streams);
         backlog.round.covers_ms = self.listened_at.since(self.changed_since);
         self.changed_since = self.listened_at;
         // Tracking does not say in which database a key has changed.
@@ -179,8 +192,10 @@ impl<'a> Source<'a> {
             self.listen().await?;
         }
         if backlog.portions.is_empty() && backlog.listed.is_empty() {
-            let Some(from) = backlog.scan.take() else { return Ok(None) };
-            self.scan(from, backlog).await?;
+            if !backlog.is_scanning {
+                return Ok(None);
+            }
+            self.scan(backlog).await?;
         }
         if backlog.portions.is_empty()
             && let Some((database, keys)) = backlog.listed.pop_front()
@@ -193,10 +208,14 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn scan(&mut self, from: Option<ScanPosition>, backlog: &mut Backlog) -> Result<(), String> {
-        let Some(batch) = self.keys.scan(from.as_ref(), self.pace).await? else { return Ok(()) };
+    async fn scan(&mut self, backlog: &mut Backlog) -> Result<(), String> {
+        let batch = self.keys.scan(backlog.position.as_ref(), self.pace).await?;
+        backlog.position = batch.as_ref().and_then(|batch| batch.next.clone());
+        backlog.is_scanning = backlog.position.is_some();
+        let Some(batch) = batch else { return Ok(()) };
         self.keys.rest(&mut self.pace).await;
-        backlog.scan = batch.next.clone().map(Some);
+        // The database may have been empty when the tracking began, and may be empty again at the next round.
+        self.databases.insert(batch.database());
         let mut keys = Vec::with_capacity(batch.keys.len());
         for key in &batch.keys {
             if self.job.groups.copies(key)? {
@@ -213,9 +232,10 @@ impl<'a> Source<'a> {
         let sized = with_sizes(keys, &replies);
         for (key, bytes) in &sized {
             backlog.round.bytes += bytes;
-            if *bytes > backlog.round.largest.0 {
+            if *bytes > backlog.round.largest_bytes {
                 MergedGroups::size_blocker(key, *bytes).map_or(Ok(()), Err)?;
-                backlog.round.largest = (*bytes, key.clone());
+                backlog.round.largest_bytes = *bytes;
+                backlog.round.largest_key = key.clone();
             }
         }
         backlog.round.keys += sized.iter().filter(|(_, bytes)| *bytes > 0).count() as u64;

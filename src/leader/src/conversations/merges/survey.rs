@@ -94,7 +94,8 @@ fn read_instance(replies: &[Reply]) -> Result<MergeInstance, String> {
     Ok(MergeInstance {
         last_database: keys_per_database(text).into_keys().max(),
         databases: setting_value(databases).and_then(|number| number.parse().ok()),
-        modules: modules.map(str::to_owned).collect(),
+        // Valkey lists its script engine as a module.
+        modules: modules.filter(|name| *name != "lua").map(str::to_owned).collect(),
         libraries: parse_libraries(libraries),
         denials: denials.collect(),
         info,

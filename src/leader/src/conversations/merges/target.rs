@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_maintenance::planned_work::{KeyPace, MergedGroups, ScanPosition};
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::pools::MergeWriter;
+use cfgserver_model::pools::{Merge, MergeWriter};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, InstanceConnectInfo, InstanceInfo, Instant};
 use cfgserver_redis_cluster::eviction_blocker;
@@ -27,7 +27,8 @@ pub(super) struct Target<'a> {
     pub(super) writer: MergeWriter,
     pace: KeyPace,
     /// The wholesale commands that the target had run, and the keys that it had evicted, when the copy began.
-    before_copy: (String, u64),
+    wholesale_calls: String,
+    evicted_keys: u64,
     replicas: BTreeMap<Address, Box<dyn QueryConnection>>,
 }
 
@@ -49,7 +50,8 @@ impl<'a> Target<'a> {
             connection,
             writer,
             pace: KeyPace::default(),
-            before_copy: Default::default(),
+            wholesale_calls: String::new(),
+            evicted_keys: 0,
             replicas: BTreeMap::new(),
         })
     }
@@ -68,19 +70,19 @@ impl<'a> Target<'a> {
     pub(super) async fn purge(
         &mut self,
         from: Option<&ScanPosition>,
-        has_copied: bool,
+        merge: &Merge,
     ) -> Result<Option<ScanPosition>, String> {
         let Some(batch) = self.connection.scan(from, self.pace).await? else { return Ok(None) };
         let mut unlink = vec![Bytes::from_static(b"UNLINK")];
         for key in &batch.keys {
-            if self.job.groups.purges(key, has_copied)? && !defects::is_on(Mutation::MergeWithoutPurge) {
+            if self.job.groups.purges(key, Some(merge))? && !defects::is_on(Mutation::MergeWithoutPurge) {
                 unlink.push(key.clone());
             }
         }
         if unlink.len() > 1 {
             self.write(&[request(["SELECT", &batch.database().to_string()]), unlink]).await?;
         }
-        self.connection.rest(&mut self.pace).await;
+        self.connection.rest_after_deleting(&mut self.pace).await?;
         Ok(batch.next)
     }
 
@@ -94,7 +96,8 @@ impl<'a> Target<'a> {
 
     pub(super) async fn begin_copy(&mut self) -> Result<(), String> {
         let (info, calls) = self.read_counters().await?;
-        self.before_copy = (calls, info.evicted_keys);
+        self.wholesale_calls = calls;
+        self.evicted_keys = info.evicted_keys;
         Ok(())
     }
 
@@ -102,10 +105,10 @@ impl<'a> Target<'a> {
     pub(super) async fn check(&mut self) -> Result<InstanceInfo, String> {
         let target = &self.job.groups.target;
         let (info, calls) = self.read_counters().await?;
-        if calls != self.before_copy.0 {
+        if calls != self.wholesale_calls {
             return Err(format!("{} was flushed, or its databases or functions were changed", target.name));
         }
-        let evicts = eviction_blocker(target.primary, self.before_copy.1, &info);
+        let evicts = eviction_blocker(target.primary, self.evicted_keys, &info);
         evicts.or_else(|| MergedGroups::memory_blocker(target.primary, &info, 0)).map_or(Ok(info), Err)
     }
 

@@ -284,7 +284,9 @@ pub(super) fn admission<'a>(
     }
     let differs = |(name, text): &(&String, &String)| {
         let own = newcomer.users.as_ref().and_then(|users| users.get(*name));
-        own.is_none_or(|own| rules(own) != rules(text))
+        own.is_none_or(|own| {
+            InstanceUsers::in_normal_order(&rules(own)) != InstanceUsers::in_normal_order(&rules(text))
+        })
     };
     let mut users: Vec<(&String, &String)> = primary.users.iter().flatten().filter(differs).collect();
     // Change the default user last: cfgserver itself may be logged in as that user.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::{IncomingData, InstanceCapacity, capacity_blockers};
-use cfgserver_model::pools::{DesiredMerge, KeyOwner, Pool, is_relay_key};
+use cfgserver_model::pools::{DesiredMerge, KeyOwner, Merge, MergeStage, Pool, is_relay_key};
 use cfgserver_model::replies::missing_libraries;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::text::{data_size, quoted_bytes};
@@ -22,6 +22,7 @@ use crate::planned_work::{FleetObservations, wait_reason};
 
 /// The share of the target's `maxmemory` that both groups may fill together.
 const FULL_PERCENT: u64 = 80;
+const RIGHTS: &str = "~* &* +scan +select +unlink +dump +pttl +restore +memory|usage +client|id +client|tracking +subscribe +function|list +function|load";
 const DROP_FOREIGN_KEYS: &str = "--drop-foreign-keys";
 
 /// The two groups of a merge, as they were in one state.
@@ -37,7 +38,7 @@ pub struct MergedGroups {
 
 /// What a key means to a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MergeKey {
+enum MergeKey {
     /// The proxies send it to the source.
     Moves,
     Stays,
@@ -68,6 +69,8 @@ pub struct MergeSurvey {
     pub source_keys: Vec<(Bytes, u64)>,
     /// A sample of the target's keys.
     pub target_keys: Vec<Bytes>,
+    /// The data that the same file brings to the target from other sources.
+    pub other_bytes: u64,
     pub chars: Option<CharSign>,
     /// The forks that may use the pool, with or without an agent.
     pub forks: BTreeMap<String, Fork>,
@@ -79,6 +82,11 @@ pub struct MergeSurvey {
 impl MergeSurvey {
     pub fn primary_of(&self, group: &Group) -> Option<&MergeInstance> {
         self.instances.get(&group.primary)?.as_ref().ok()
+    }
+
+    /// Returns the memory that the data of a group takes; 0 if unknown.
+    pub fn bytes_of(&self, group: &Group) -> u64 {
+        self.primary_of(group).map_or(0, |primary| data_bytes(&primary.info))
     }
 }
 
@@ -106,7 +114,7 @@ impl MergedGroups {
         })
     }
 
-    pub fn classify(&self, key: &[u8]) -> MergeKey {
+    fn classify(&self, key: &[u8]) -> MergeKey {
         let (source, target) = (&self.source.name, &self.target.name);
         match self.pool.config.owner_of(key, self.chars) {
             // Each group of a pool that was once joined has its own such keys.
@@ -138,11 +146,14 @@ impl MergedGroups {
         }
     }
 
-    /// Returns whether a key of the target is deleted before the copy, or why the merge cannot go on. With `has_copied`, the merge
-    /// itself has brought such keys.
-    pub fn purges(&self, key: &[u8], has_copied: bool) -> Result<bool, String> {
+    /// Returns whether a key of the target is deleted before the copy, or why the merge cannot go on. `merge` is its record, once it
+    /// has one.
+    pub fn purges(&self, key: &[u8], merge: Option<&Merge>) -> Result<bool, String> {
+        let has_copied = merge.is_some_and(|merge| merge.copies > 0);
+        let is_cancelled = merge.is_some_and(|merge| merge.stage != MergeStage::Copying);
         match self.classify(key) {
             MergeKey::Stays => Ok(false),
+            MergeKey::Unsure if is_cancelled => Ok(false),
             MergeKey::Moves if has_copied || self.desired.drops_foreign_keys => Ok(true),
             MergeKey::Moves => Err(format!(
                 "{} has key {}, which belongs to {} (auto_eject_hosts, or clients that bypass the proxy?): {DROP_FOREIGN_KEYS} \
@@ -202,11 +213,26 @@ impl MergedGroups {
                 self.source.name, self.target.name
             ));
         }
+        let confirming = self.source.config.confirming_replicas;
+        if confirming > self.target.config.confirming_replicas {
+            blockers.push(format!(
+                "{} has confirming-replicas {confirming}, so its keys would lose that protection: set it for {} too",
+                self.source.name, self.target.name
+            ));
+        }
         blockers.extend(self.proxy_blockers(survey));
         blockers.extend(self.instance_blockers(survey));
         blockers.extend(survey.source_keys.iter().find_map(|(key, _)| self.copies(key).err()));
         blockers.extend(survey.source_keys.iter().find_map(|(key, bytes)| Self::size_blocker(key, *bytes)));
-        blockers.extend(survey.target_keys.iter().find_map(|key| self.purges(key, false).err()));
+        match survey.target_keys.iter().find_map(|key| self.purges(key, None).err()) {
+            // Then the target has the current keys, and dropping them would bring outdated ones back.
+            Some(_) if state.is_from_backup(&self.pool) => blockers.push(format!(
+                "{} has keys of {}, and the cluster was restored from a backup. If the merge was completed after that backup, use \
+                 --allow-key-moves; use {DROP_FOREIGN_KEYS} only if {} was still serving at the restore",
+                self.target.name, self.source.name, self.source.name
+            )),
+            blocker => blockers.extend(blocker),
+        }
         blockers.dedup();
         blockers
     }
@@ -236,9 +262,12 @@ impl MergedGroups {
         let mut blockers = Vec::new();
         for (address, found) in &survey.instances {
             match found {
-                Ok(found) => {
-                    blockers.extend(found.denials.iter().map(|why| format!("{address} refuses a command: {why}")))
-                }
+                Ok(found) => blockers.extend(
+                    found
+                        .denials
+                        .first()
+                        .map(|why| format!("{address} refuses a command ({why}). The nodes' user needs: {RIGHTS}")),
+                ),
                 Err(why) => blockers.push(format!("{address} cannot be checked: {why}")),
             }
         }
@@ -259,7 +288,7 @@ impl MergedGroups {
             blockers.extend(
                 source.modules.difference(&found.modules).map(|name| format!("{address} lacks the module {name}")),
             );
-            blockers.extend(Self::memory_blocker(*address, &found.info, data_bytes(&source.info)));
+            blockers.extend(Self::memory_blocker(*address, &found.info, data_bytes(&source.info) + survey.other_bytes));
         }
         if let Some(target) = survey.primary_of(&self.target)
             && let Err(name) = missing_libraries(&source.libraries, &target.libraries)

@@ -163,7 +163,7 @@ fn normalize(selector: &str) -> Vec<String> {
 
 /// Sorts rules about commands as far as their effect stays the same: Redis 6.2 and 7.0 list them in an order that changes with each start.
 /// A grant and a denial keep their order if one of them is a category.
-fn sort_commands<'a>(rules: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
+pub(super) fn sort_commands<'a>(rules: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
     /// The lowest ranks that are behind all grants so far, or behind all denials.
     #[derive(Default)]
     struct Behind {

@@ -141,6 +141,7 @@ pub(super) fn change() -> FleetChange {
     let own_change =
         OwnSettingsChange { on: 290, settings: own_settings().settings, redis: Some(own_settings().redis) };
     FleetChange {
+        merges: BTreeMap::new(),
         groups: BTreeMap::from([(name("orders"), new)]),
         pools: BTreeMap::from([(pool("sigma"), changed), (pool("tau"), PoolChange { on: 3, config: None })]),
         pool_settings: BTreeMap::from([(pool("sigma"), own_settings())]),

@@ -65,6 +65,7 @@ fn the_name_of_a_merged_group_follows_the_target_until_its_server_is_gone() {
     let before = world.state.clone();
     assert_eq!(switches(&world.done(complete)), [("b".to_owned(), 4, 1)]);
     assert!(world.state.group_named("b").is_none());
+    assert!(world.state.listed_group("b").unwrap().version > before.group_named("b").unwrap().version);
     assert_eq!(world.state.joining_or_left_group(at(4)), Some(world.group("g").id));
     assert_eq!(world.state.pool("p").unwrap().moved, world.state.revision());
 
@@ -124,4 +125,13 @@ fn no_other_pool_may_use_the_groups_of_a_merge() {
         let refusal = world.refused(command(apply("other", 0, &[("x", group)])));
         assert!(refusal.to_string().contains("also holds keys of pool other"), "{refusal}");
     }
+}
+
+#[test]
+fn an_alias_belongs_to_the_server_that_proxies_know_by_that_name() {
+    let mut world = merging();
+    world.done(command(apply("p", changed(&world), &[("s", "g"), ("a", "b"), ("b", "b")])));
+    let complete = close(&mut world);
+    world.done(complete);
+    assert_eq!(world.state.pool("p").unwrap().aliases["b"].server.as_str(), "b");
 }
