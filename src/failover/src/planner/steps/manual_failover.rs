@@ -66,7 +66,7 @@ pub fn plan_manual_failover(
     if options.to.is_some_and(|to| !input.group.members.contains_key(&to)) {
         return Err(FailoverRefusal::NoSuchReplica);
     }
-    if input.group.failover.is_some() {
+    if input.group.failover.is_some() || input.group.is_closing {
         return Err(FailoverRefusal::InProgress);
     }
     if input.group.config.mode == GroupMode::Observe {
