@@ -4,6 +4,7 @@ use bytes::Bytes;
 use cfgserver_maintenance::planned_work::{
     Convergence, FleetObservations, MergePhase, MergedGroups, Round, RoundVerdict, in_sync_replicas, wait_reason,
 };
+use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::MergeStage;
 use cfgserver_model::replies::missing_libraries;
 use cfgserver_model::{DurationMs, Instant};
@@ -173,6 +174,7 @@ impl Copier<'_> {
         let state = context.state();
         let target = state.group(self.job.groups.target.id).ok_or("the merge has changed")?;
         let (replicas, deadline) = match pass {
+            Pass::Closing(_) if defects::is_on(Mutation::MergeWithoutReplicas) => return Ok((0, None)),
             Pass::Closing(deadline) => {
                 let members = target.replicas().filter(|(_, member)| member.quarantine.is_none());
                 (members.map(|(address, _)| *address).collect(), deadline)

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_maintenance::planned_work::{Visit, VisitOrder};
-use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, DurationMs, InstanceConnectInfo, InstanceInfo, RunId};
 use cfgserver_state::{MergeStep, State};
 use tracing::{info, warn};
@@ -93,8 +92,7 @@ async fn hand_over(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> Result<
     let paused_at = context.now();
     order_source(job, connection.as_mut(), &Order::Pause { ms: max_pause_ms }).await?;
     let round = copier.round(Pass::Closing(paused_at.plus(max_pause_ms))).await?;
-    let lags = round.lagging_replica.is_some() && !defects::is_on(Mutation::MergeWithoutReplicas);
-    if context.now().since(paused_at) > max_pause_ms || lags {
+    if context.now().since(paused_at) > max_pause_ms || round.lagging_replica.is_some() {
         return Ok(HandOver::TooSlow(round.obstacle(job.name(), max_pause_ms)));
     }
     let info = order_source(job, connection.as_mut(), &Order::StepDown { to: job.groups.target.primary }).await?;
