@@ -1,5 +1,6 @@
 //! Clients of the nodes: subscribers, lookers and operators, each over a real session and real requests.
 
+mod merging;
 mod on_call;
 mod operators;
 mod parents;
@@ -19,6 +20,7 @@ use cfgserver_model::resp::{Reply, Request};
 use cfgserver_model::{Address, GroupName, Instant, NodeId};
 use cfgserver_protocol::Write;
 use cfgserver_state::sentinel::{RenderedEvent, render_event};
+pub(crate) use merging::{Layout, Reshaping};
 pub(crate) use on_call::{HELD_ATTACHED, HELD_PROMOTED, WAIT_ENDED};
 pub(crate) use parents::Parent;
 pub(crate) use proxies::{Proxy, Step};
@@ -42,6 +44,7 @@ pub(crate) struct Clients {
     pub(crate) subscribers: Vec<Subscriber>,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) ring_proxies: Vec<RingProxy>,
+    pub(crate) reshaping: Reshaping,
     operators: Vec<Operator>,
     writes: BTreeMap<u64, Writing>,
     /// What operators asked and heard.

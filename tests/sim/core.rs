@@ -204,7 +204,7 @@ impl Core {
     fn connect(&mut self, server: Index, owner: Owner) -> u64 {
         self.fleet.next_conn += 1;
         let id = self.fleet.next_conn;
-        let conn = crate::redis::Conn { owner, name: None, dead: false, on_the_way: 0, is_left: false };
+        let conn = crate::redis::Conn::new(owner);
         self.fleet.servers[server].conns.insert(id, conn);
         id
     }

@@ -27,6 +27,7 @@ impl Digest {
             Fact::OrderSent { address, order, .. } => self.add((now, address, order)),
             Fact::VisitSent { visit, order, .. } => self.add((now, &visit.address, order)),
             Fact::KeyDeleted { group, server, key } => self.add((now, group, server, key)),
+            Fact::MergeOrderDone(order) => self.add((now, order)),
             _ => {}
         }
     }

@@ -237,6 +237,8 @@ pub(crate) enum Event {
     },
     /// A client writes a key.
     KeyTurn,
+    /// The operator looks at a pool that is merged and split in turn.
+    ReshapeTurn,
 
     /// A keeper asks a node.
     KeeperTurn {

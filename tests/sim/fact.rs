@@ -178,6 +178,20 @@ pub(crate) enum Fact {
         key: usize,
         value: u64,
     },
+    /// An instance has accepted the increment or the deletion of a counter through a proxy.
+    KeyChanged {
+        server: Index,
+        key: usize,
+        /// What the client found there.
+        found: Option<u64>,
+        value: Option<u64>,
+    },
+    /// A client has flushed an instance of a pool.
+    KeysFlushed {
+        server: Index,
+    },
+    /// An instance has carried out an order of a merge.
+    MergeOrderDone(Order),
     /// A group has deleted a key after a split.
     KeyDeleted {
         group: GroupId,

@@ -3,6 +3,7 @@
 mod histories;
 mod instances;
 mod maintenance;
+mod merges;
 mod model;
 mod network;
 mod nodes;
@@ -12,13 +13,14 @@ mod traps;
 
 use cfgserver_model::NodeId;
 pub(crate) use histories::HISTORIES;
+pub(crate) use merges::{MERGE_KINDS, merge_steps};
 pub(crate) use model::{Budget, Mode, PRIMARY_RESTARTS_INSIDE, WHOLE_MS};
 pub(crate) use traps::Trap;
 
 use crate::core::START;
 use crate::event::Event;
 use crate::redis::Index;
-use crate::world::Simulation;
+use crate::world::{Simulation, group_name};
 
 /// A fault, or its end.
 #[derive(Clone, Debug)]
@@ -146,6 +148,14 @@ pub(crate) enum Fault {
     },
     /// To one of the keepers.
     Keeper,
+    LeaderTransfer,
+    Switchover,
+    /// A client flushes a primary of a pool that is merged.
+    KeysFlushed,
+    MergeCancelled,
+    /// The operator applies the file that has no merge.
+    MergeWithdrawn,
+    MaintenancePaused,
     /// Something waits for a moment of the next failover.
     Trap,
     Sprung(Trap),
@@ -440,6 +450,12 @@ impl Simulation {
             Fault::RegionGivenUp { lost } => self.give_region_up(lost),
             Fault::RegionReturns { name } => self.return_to_region(&name),
             Fault::Keeper => self.keeper_fault(),
+            Fault::LeaderTransfer => self.admin_wants("CFG LEADER TRANSFER".to_owned()),
+            Fault::Switchover => self.admin_wants(format!("SENTINEL FAILOVER {} COORDINATED", group_name(group))),
+            Fault::KeysFlushed => self.flush_keys(primary.unwrap_or(any_server)),
+            Fault::MergeCancelled => self.interrupt_reshaping(format!("CFG CHANGES CANCEL {}", group_name(group))),
+            Fault::MergeWithdrawn => self.withdraw_merge(),
+            Fault::MaintenancePaused => self.interrupt_reshaping("CFG CHANGES PAUSE".to_owned()),
             Fault::Trap => self.set_trap(group, primary.unwrap_or(any_server)),
             Fault::Sprung(trap) => self.sprung(trap, leader),
         }
@@ -449,7 +465,7 @@ impl Simulation {
     /// The committed primary of a group.
     pub(crate) fn primary_of(&self, group: usize) -> Option<Index> {
         let state = self.core.log.state();
-        let group = state.group_named(crate::world::group_name(group).as_str())?;
+        let group = state.group_named(group_name(group).as_str())?;
         self.core.fleet.member(group, group.primary)
     }
 
@@ -488,8 +504,9 @@ impl Simulation {
                 self.nodes[id as usize - 1].start(&mut self.core);
             }
         }
-        // Apart from those that are lost for good, instances stay away only beyond the model, and not with `confirming-replicas`.
-        let all_return = self.core.settings.confirming > 0 || self.core.settings.mode != Mode::Beyond;
+        // Apart from those that are lost for good, instances stay away only beyond the model, and not with `confirming-replicas` or merges.
+        let settings = &self.core.settings;
+        let all_return = settings.confirming > 0 || settings.merges_groups() || settings.mode != Mode::Beyond;
         for who in 0..self.core.fleet.servers.len() {
             self.core.fleet.servers[who].hung_until = 0;
             if self.budget.lost.contains(&who) {

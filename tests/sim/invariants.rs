@@ -23,7 +23,7 @@
 //! (`removed`); every switch is in the history (`history`); what proxies route by is the same everywhere, and moves no key
 //! (`topology`, `keys`); planned work takes no last copy, waits when it is told to, and ends (`drained`); instances that join a
 //! group lose only data that was given up (`discarded`), a group keeps its copies while they come and go (`members`), and those
-//! that have left stay away (`left`), a split of a group loses no write (`split`), and a keeper mixes no histories (`prefix`); only writes on a disk need an operator (`needed`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
+//! that have left stay away (`left`), a split of a group loses no write (`split`), a merge keeps every key (`merged`), and a keeper mixes no histories (`prefix`); only writes on a disk need an operator (`needed`); after the faults all is well (`well`, and `chain`, `paused`, `proxies` for their parts).
 
 mod acknowledged;
 mod addresses;
@@ -51,6 +51,7 @@ mod lease;
 mod left;
 mod maintenance;
 mod members;
+mod merged;
 mod most_history;
 mod moved;
 mod needed;
@@ -81,6 +82,7 @@ mod writable;
 
 pub(crate) use confirmed::RECOVERIES;
 pub(crate) use identity::is_reported;
+pub(crate) use merged::MERGE_SITUATIONS;
 pub(crate) use needed::{MEMBER_IS_HELD, WAITS_FOR_DISK};
 pub(crate) use on_disk::ACCEPTED_LOSS;
 pub(crate) use quorum::LOADING_PRIMARY_REPLACED;
@@ -196,6 +198,20 @@ impl Invariants {
             rules.push(Box::<one_writer::OneWriter>::default());
         }
         Self { rules }
+    }
+
+    /// The rules that hold while groups end and begin, and their instances are used again.
+    pub(crate) fn about_merges() -> Self {
+        Self {
+            rules: vec![
+                Box::<merged::Merged>::default(),
+                Box::<left::Left>::default(),
+                Box::<lease::Lease>::default(),
+                Box::<paused::Paused>::default(),
+                Box::<same_state::SameState>::default(),
+                Box::<well::Well>::default(),
+            ],
+        }
     }
 
     pub(crate) fn names(&self) -> Vec<&'static str> {

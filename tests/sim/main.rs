@@ -16,6 +16,7 @@ mod invariants;
 mod joined;
 mod keepers;
 mod log;
+mod merges;
 #[cfg(feature = "mutations")]
 mod mutations;
 mod names;
@@ -41,6 +42,7 @@ const SIMULATORS: &[Simulator] = &[
     groups::SIMULATOR,
     workloads::SIMULATOR,
     confirmed_writes::SIMULATOR,
+    merges::SIMULATOR,
     full::SIMULATOR,
     redis_clusters::SIMULATOR,
     joined::SIMULATOR,

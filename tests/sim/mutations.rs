@@ -17,6 +17,7 @@ enum Kind {
     Fast,
     Workloads,
     ConfirmedWrites,
+    Merges,
     Full,
     Shards,
     Joined,
@@ -28,6 +29,7 @@ impl Kind {
             "groups" => Self::Fast,
             "workloads" => Self::Workloads,
             "confirmed_writes" => Self::ConfirmedWrites,
+            "merges" => Self::Merges,
             "full" => Self::Full,
             "redis_clusters" => Self::Shards,
             "joined" => Self::Joined,
@@ -38,7 +40,7 @@ impl Kind {
     /// `--quick` looks for what must be found within this many seeds.
     fn quick_seeds(self) -> u64 {
         match self {
-            Self::Fast | Self::Workloads | Self::ConfirmedWrites => 500,
+            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Merges => 500,
             Self::Full => 100,
             Self::Shards => 50,
             Self::Joined => 20_000,
@@ -48,7 +50,7 @@ impl Kind {
     /// A mutation that changes decisions in seeds that still pass, so that only `--digest` shows it there.
     fn mutation_for_digest(self) -> Mutation {
         match self {
-            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Full => Mutation::OffsetIgnored,
+            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Merges | Self::Full => Mutation::OffsetIgnored,
             Self::Shards => Mutation::ShardsMoveTogether,
             Self::Joined => Mutation::OlderWriteWins,
         }
@@ -106,7 +108,10 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             (simulator == Kind::Workloads).then_some(3_000)
         }
         (_, Mutation::CandidateNotFenced) => (simulator == Kind::ConfirmedWrites).then_some(20_000),
-        (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites, _) => None,
+        (_, Mutation::MergeWithoutPurge | Mutation::MergeKeepsDeletedKeys | Mutation::MergeWithoutReplicas) => {
+            (simulator == Kind::Merges).then_some(100)
+        }
+        (Kind::Shards | Kind::Joined | Kind::Workloads | Kind::ConfirmedWrites | Kind::Merges, _) => None,
         (
             Kind::Fast,
             Mutation::StageForgotten

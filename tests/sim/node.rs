@@ -318,6 +318,9 @@ impl Node {
             if self.state.pool_count() > 0 {
                 self.roll_out(core);
             }
+            if core.settings.merges_groups() {
+                self.run_merges(core);
+            }
             if core.settings.has_regions {
                 self.watch_keepers(core);
             }

@@ -1,4 +1,4 @@
-//! A pool whose only group is split while proxies write: twemproxies with agents, and clients that write two keys through them.
+//! A pool whose groups are split or merged while proxies write: twemproxies with agents, and clients that write keys through them.
 //!
 //! An agent takes the pool and the addresses from one node, restarts its proxy with them, and reports what it runs.
 
@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use cfgserver_model::pools::Pool;
 use cfgserver_model::ring::CharSign;
-use cfgserver_model::{Address, GroupName, NodeId};
+use cfgserver_model::{Address, Group, GroupName, NodeId};
+use cfgserver_state::State;
 use cfgserver_state::proxies::{ProxyReport, ProxyState};
 
 use crate::event::Event;
@@ -19,8 +20,9 @@ use crate::world::{Simulation, group_name};
 pub(crate) const POOL: &str = "sigma";
 /// The group that parts from the first one.
 pub(crate) const PARTED: &str = "b-shard-1";
-/// One key for each half.
-pub(crate) const KEYS: [&str; 2] = ["k0", "k1"];
+pub(crate) const KEYS: [&str; 12] = ["k0", "k1", "k2", "k3", "k4", "k5", "k6", "k7", "k8", "k9", "k10", "k11"];
+/// A pool that is only split has the first keys: one for each half.
+pub(crate) const SPLIT_KEYS: usize = 2;
 
 const PROXIES: usize = 2;
 /// How often an agent looks for news.
@@ -67,6 +69,12 @@ impl RingProxy {
     }
 }
 
+/// The group that the ring names for a key.
+pub(crate) fn owner(state: &State, key: usize) -> Option<&Group> {
+    let server = state.pool(POOL)?.config.server_of(KEYS[key].as_bytes())?;
+    state.group_named(server.group.as_str()).map(AsRef::as_ref)
+}
+
 /// The pool with one server, or with two of which the second one has a group of its own.
 pub(crate) fn request(is_split: bool) -> String {
     let first = group_name(0);
@@ -83,7 +91,7 @@ pub(crate) fn request(is_split: bool) -> String {
 
 impl Simulation {
     pub(crate) fn pool_begins(&mut self) {
-        if !self.core.settings.splits_group() {
+        if !self.core.settings.has_ring_proxies() {
             return;
         }
         for proxy in 0..PROXIES {
@@ -93,6 +101,9 @@ impl Simulation {
         self.core.after(10, Event::KeyTurn);
         self.admin_wants("CFG CHANGES RESUME".to_owned());
         self.wants_split();
+        if self.core.settings.merges_groups() {
+            self.merging_begins();
+        }
     }
 
     pub(crate) fn wants_split(&mut self) {
@@ -178,12 +189,16 @@ impl Simulation {
         let ms = self.core.chance.within(ms / 2, ms);
         self.core.after(ms, Event::KeyTurn);
         let now = self.core.now;
-        let key = self.core.chance.index(KEYS.len());
+        let merges = self.core.settings.merges_groups();
+        let key = self.core.chance.index(if merges { KEYS.len() } else { SPLIT_KEYS });
         let proxy = &self.clients.ring_proxies[self.core.chance.index(PROXIES)];
         let address = proxy.sends(key).filter(|_| proxy.starts_at <= now);
         let Some(server) = address.and_then(|address| self.core.server_at(address)) else {
             return;
         };
+        if merges {
+            return self.change_key(server, key);
+        }
         let value = self.core.serial();
         if self.core.fleet.write_key(server, key, Some(value), now) {
             self.core.fact(Fact::KeyWritten { server, key, value });

@@ -29,6 +29,8 @@ pub(crate) use minimum::Minimum;
 pub(crate) use server::{Conn, Files, Owner, Replica, Server};
 pub(crate) use workload::{Keys, Workload};
 
+use crate::pool::KEYS;
+
 /// Place of an instance in the fleet.
 pub(crate) type Index = usize;
 
@@ -75,8 +77,8 @@ pub(crate) struct Fleet {
     pub(crate) shows_lag: bool,
     /// Keys that requests have deleted, and that were not looked at yet.
     pub(crate) deleted: Vec<usize>,
-    /// Writes of single keys, oldest first.
-    key_writes: Vec<keys::KeyWrite>,
+    /// The writes of each single key, oldest first.
+    key_writes: [Vec<keys::KeyWrite>; KEYS.len()],
     ledger: ledger::Ledger,
     /// The offset and the time up to which each stream was that of a primary in service.
     served: BTreeMap<u32, (u64, u64)>,

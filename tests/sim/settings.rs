@@ -1,11 +1,12 @@
 //! What a seed decides before the run: sizes, settings, how bad the weather is.
 
 use cfgserver_failover::detection::Probing;
+use cfgserver_model::pools::DesiredMerge;
 use cfgserver_test_support::chance::Chance;
 
 use crate::faults::{
-    BESIDE_GROUP_RESTART_KINDS, CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, FaultKind, GROUP_RESTART_KINDS, KINDS, Mode,
-    RESTART_KINDS, WHOLE_MS, WORKLOAD_KINDS,
+    BESIDE_GROUP_RESTART_KINDS, CONFIRMED_WRITES_KINDS, FALSE_ALARM_KINDS, FaultKind, GROUP_RESTART_KINDS, KINDS,
+    MERGE_KINDS, Mode, RESTART_KINDS, WHOLE_MS, WORKLOAD_KINDS,
 };
 use crate::redis::Workload;
 
@@ -87,6 +88,8 @@ pub(crate) struct Settings {
     pub(crate) is_supervised: bool,
     /// Some instances have no writable configuration file, deny `CONFIG`, or have priority 0.
     pub(crate) has_odd_instances: bool,
+    /// The share of a merge's steps that a fault follows.
+    pub(crate) struck_steps_permille: u64,
 }
 
 /// The maintenance that goes on beside the faults.
@@ -102,6 +105,8 @@ pub(crate) enum Work {
     DrainsAndMoves,
     /// The first group is split while proxies write.
     Split,
+    /// All groups are merged into the first one and split off again, in turn, while proxies write.
+    Merges,
 }
 
 impl Work {
@@ -148,6 +153,20 @@ impl Settings {
 
     pub(crate) fn splits_group(&self) -> bool {
         self.work == Work::Split
+    }
+
+    pub(crate) fn merges_groups(&self) -> bool {
+        self.work == Work::Merges
+    }
+
+    /// Whether clients write single keys through proxies with agents.
+    pub(crate) fn has_ring_proxies(&self) -> bool {
+        self.splits_group() || self.merges_groups()
+    }
+
+    /// The `--max-pause` that this network needs: a merge's round has about ten round trips, and waits for the slowest replica.
+    pub(crate) fn max_pause_ms(&self) -> u64 {
+        (40 * self.delay_ms.1 + 12 * self.lag_ms).max(DesiredMerge::DEFAULT_PAUSE_MS)
     }
 
     /// Whether a primary is certain to restart, and to load for minutes.
@@ -238,6 +257,7 @@ impl Settings {
             has_regions: chance.permille(280),
             is_supervised: false,
             has_odd_instances: true,
+            struck_steps_permille: 0,
         };
         if settings.splits_group() {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
@@ -335,6 +355,7 @@ impl Settings {
             has_regions: false,
             is_supervised: chance.permille(330),
             has_odd_instances: true,
+            struck_steps_permille: 0,
         };
         settings.within_mode()
     }
@@ -408,6 +429,40 @@ impl Settings {
             settings.fault_kinds = RESTART_KINDS;
         }
         settings.within_mode()
+    }
+
+    /// Two or three groups of one pool, in any weather. The only operator is the one who merges and splits them.
+    pub(crate) fn draw_for_merges(chance: &mut Chance, mode: Mode) -> Self {
+        let weather = Self::draw_for_groups(chance, mode);
+        let group = |chance: &mut Chance| GroupSettings {
+            replicas: *chance.pick(&[1, 1, 2]),
+            quorum: 2,
+            strict: false,
+            observe: false,
+            ..GroupSettings::draw(chance, 3)
+        };
+        Self {
+            nodes: 3,
+            groups: (0..*chance.pick(&[2, 2, 2, 3])).map(|_| group(chance)).collect(),
+            delay_ms: *chance.pick(&[(1, 1), (1, 2), (1, 5), (2, 20)]),
+            warm: true,
+            version: *chance.pick(&["7.0.15", "7.0.15", "6.2.14"]),
+            lag_ms: *chance.pick(&[1, 1, 5, 50]),
+            sync_ms: 200,
+            load_ms: *chance.pick(&[5, 50, 500]),
+            write_every_ms: *chance.pick(&[20, 70, 200]),
+            chaos_ms: *chance.pick(&[8_000, 15_000, 40_000]),
+            faults: chance.within(0, 3),
+            fault_kinds: MERGE_KINDS,
+            operator_every_ms: 0,
+            subscribers: 0,
+            proxies: 0,
+            work: Work::Merges,
+            has_regions: false,
+            has_odd_instances: false,
+            struck_steps_permille: *chance.pick(&[100, 200, 400]),
+            ..weather
+        }
     }
 
     /// Whether a fault can outlast `accept-loss-after-milliseconds`.

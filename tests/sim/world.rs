@@ -46,6 +46,7 @@ impl Simulation {
         let invariants = match settings.workloads {
             Some(_) if settings.confirming > 0 => Invariants::about_confirmed_writes(settings.mode),
             Some(_) => Invariants::about_data(),
+            None if settings.merges_groups() => Invariants::about_merges(),
             None => Invariants::new(),
         };
         let mut core = Core::new(settings, chance, story);
@@ -118,7 +119,10 @@ impl Simulation {
             if !self.traps.is_empty() {
                 self.spring_traps(&facts);
             }
-            if self.core.settings.workloads.is_none() {
+            if self.core.settings.merges_groups() {
+                self.strike_after_steps(&facts);
+            }
+            if self.has_history() {
                 self.write_history(&facts);
             }
             let stage = Stage { core: &self.core, nodes: &self.nodes, clients: &self.clients };
@@ -152,6 +156,7 @@ impl Simulation {
             Event::AgentTurn { proxy } => self.agent_turn(proxy),
             Event::ParentAsks(parent) => self.parent_asks(parent),
             Event::KeyTurn => self.key_turn(),
+            Event::ReshapeTurn => self.reshape_turn(),
             Event::KeeperTurn { who, group } => self.keeper_turn(who, group),
             Event::Sent(sent) => self.sent(sent),
             Event::WriteDone { request, result, .. } => self.write_done(request, *result),

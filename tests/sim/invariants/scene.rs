@@ -10,6 +10,7 @@ use cfgserver_maintenance::planned_work::PlannedStatus;
 use cfgserver_model::{Address, Group, GroupId, InstanceInfo, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
+use crate::clients::Layout;
 use crate::redis::{Fleet, Index, Server};
 
 /// The world at one moment.
@@ -65,6 +66,11 @@ pub(crate) trait Scene {
     /// Where proxies of a pool send a key.
     fn places_of(&self, _key: usize) -> Vec<Address> {
         Vec::new()
+    }
+
+    /// What the operator wants of a pool that is merged and split in turn.
+    fn wanted_layout(&self) -> Option<Layout> {
+        None
     }
 
     /// What the leader's `status` says against a group; empty for nothing.

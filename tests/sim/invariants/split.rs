@@ -14,7 +14,7 @@ use cfgserver_state::{Command, CommandOutcome, PlannedWorkChange, SplitChange, S
 use super::exemptions::Exemption;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::pool::{KEYS, POOL};
+use crate::pool::{self, KEYS, SPLIT_KEYS};
 use crate::redis::Index;
 
 /// A reason counts after so long without progress.
@@ -86,7 +86,7 @@ impl Invariant for Split {
 
     fn at_the_end(&mut self, scene: &dyn Scene) -> Result<(), String> {
         let state = scene.state();
-        (0..KEYS.len()).try_for_each(|key| self.is_there(scene, &state, key))
+        (0..SPLIT_KEYS).try_for_each(|key| self.is_there(scene, &state, key))
     }
 }
 
@@ -141,7 +141,7 @@ impl Split {
             let followed = followed.and_then(|address| scene.server_at(address));
             !followed.is_some_and(|server| server.promoted_by_hand)
         });
-        for key in 0..KEYS.len() {
+        for key in 0..SPLIT_KEYS {
             self.is_there(scene, after, key)?;
             let Some((_, primary)) = owner(after, key) else {
                 continue;
@@ -155,7 +155,7 @@ impl Split {
 
     /// The primary of a key has another address, by a failover: what it has of the key counts from now on.
     fn moved(&mut self, scene: &dyn Scene, before: &State, after: &State) {
-        for key in 0..KEYS.len() {
+        for key in 0..SPLIT_KEYS {
             let (old, new) = (owner(before, key), owner(after, key));
             let Some((_, primary)) = new.filter(|_| old.map(|(_, at)| at) != new.map(|(_, at)| at)) else {
                 continue;
@@ -207,7 +207,7 @@ fn followed(scene: &dyn Scene, before: &State) -> Result<(), String> {
         SplitStage::Following { former } => Some(*former),
         _ => None,
     });
-    let places: Vec<Address> = (0..KEYS.len()).flat_map(|key| scene.places_of(key)).collect();
+    let places: Vec<Address> = (0..SPLIT_KEYS).flat_map(|key| scene.places_of(key)).collect();
     match formers.find(|former| places.contains(former)) {
         Some(former) => Err(format!("{former} joins again, and a proxy still sends keys to it")),
         None => Ok(()),
@@ -216,8 +216,5 @@ fn followed(scene: &dyn Scene, before: &State) -> Result<(), String> {
 
 /// The group that has a key, and its primary.
 fn owner(state: &State, key: usize) -> Option<(&str, Address)> {
-    let pool = state.pool(POOL)?;
-    let server = pool.config.server_of(KEYS[key].as_bytes())?;
-    let group = state.group_named(server.group.as_str())?;
-    Some((group.name.as_str(), group.primary))
+    pool::owner(state, key).map(|group| (group.name.as_str(), group.primary))
 }

@@ -48,6 +48,8 @@ pub(super) enum Purpose {
     Visit(Visit),
     /// To look through the keys of a group.
     Cleaning(GroupId),
+    /// To copy the keys of groups that are merged, and to close those groups.
+    Merges,
     Other,
 }
 
@@ -172,6 +174,17 @@ impl Node {
         self.converse(core, None, Purpose::Other, |context| {
             Box::pin(async move {
                 conversations::roll_out(&*context, term).await;
+                Done::Over
+            })
+        });
+    }
+
+    /// Runs the merges of pools, until leadership ends.
+    pub(super) fn run_merges(&mut self, core: &mut Core) {
+        let term = self.view.term;
+        self.converse(core, None, Purpose::Merges, |context| {
+            Box::pin(async move {
+                conversations::run_merges(&*context, term).await;
                 Done::Over
             })
         });

@@ -25,7 +25,7 @@ impl Node {
 
     /// It has restarted.
     pub(super) fn remember_proxies(&mut self, core: &mut Core, (proxies, at): (Vec<ObservedProxy>, u64)) {
-        if core.settings.splits_group() {
+        if core.settings.has_ring_proxies() {
             self.begin_to_send(core);
         }
         if proxies.is_empty() {
@@ -64,7 +64,7 @@ impl Node {
         if let Some(proxies) = news {
             core.after(ms, Event::ProxiesSeen { to, from, proxies });
         }
-        let is_urgent = self.known_proxies.has_agents() || self.state.splits().next().is_some();
+        let is_urgent = self.known_proxies.has_agents() || self.state.reshaped_pools().next().is_some();
         if is_urgent || core.now >= self.proxies_asked_at + ASK_EVERY_MS {
             self.proxies_asked_at = core.now;
             core.after(ms, Event::ProxiesAsked { to, from });

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use cfgserver_model::Address;
 use cfgserver_redis::RedisReply;
 
-use super::{Fleet, Index, named_primary};
-use crate::pool::KEYS;
+use super::{Conn, Fleet, Index, named_primary};
 
 impl Fleet {
-    /// Carries out the requests of one write, and answers each.
+    /// Carries out the requests of one write, and answers each. The messages of a subscription come first.
     pub(crate) fn execute(&mut self, who: Index, conn: u64, requests: &[Vec<Bytes>], now: u64) -> Vec<RedisReply> {
-        let mut answers = Vec::with_capacity(requests.len());
+        let mut answers =
+            self.servers[who].conns.get_mut(&conn).map(|conn| std::mem::take(&mut conn.messages)).unwrap_or_default();
         let mut queued: Option<Vec<Vec<String>>> = None;
         let mut spoiled = false;
         for request in requests {
@@ -51,7 +51,7 @@ impl Fleet {
         let server = &self.servers[who];
         match words[0].as_str() {
             "CONFIG" if server.no_config_command => Some(RedisReply::error("ERR unknown command 'CONFIG'")),
-            "SLAVEOF" | "PING" if server.loading(now) => {
+            "SLAVEOF" | "PING" | "MEMORY" | "PTTL" | "DUMP" | "RESTORE" if server.loading(now) => {
                 Some(RedisReply::error("LOADING Redis is loading the dataset in memory"))
             }
             "FAILOVER" if !server.pauses_writes() => Some(RedisReply::error("ERR unknown command 'FAILOVER'")),
@@ -68,9 +68,10 @@ impl Fleet {
             ["INFO", "commandstats"] => {
                 let server = &self.servers[who];
                 let config = if server.version.starts_with('7') { "config|rewrite" } else { "config" };
-                let (writes, rewrites) = (server.changes, server.rewrites);
+                let (writes, rewrites, flushes) = (server.changes, server.rewrites, server.flushes);
                 RedisReply::bulk(format!(
-                    "cmdstat_set:calls={writes},usec=0\r\ncmdstat_{config}:calls={rewrites},usec=0\r\n"
+                    "cmdstat_set:calls={writes},usec=0\r\ncmdstat_{config}:calls={rewrites},usec=0\r\n\
+                     cmdstat_flushall:calls={flushes},usec=0\r\n"
                 ))
             }
             ["INFO", ..] => RedisReply::bulk(self.info(who, now)),
@@ -122,23 +123,11 @@ impl Fleet {
             ["ACL", ..] if !self.servers[who].has_users() => RedisReply::error("ERR unknown command 'ACL'"),
             ["ACL", "LIST"] => RedisReply::Array(vec![RedisReply::bulk("user default on nopass ~* &* +@all")]),
             ["ACL", "SETUSER", _, "cfgserver-trial"] => RedisReply::error("ERR Error in ACL SETUSER modifier"),
-            ["SELECT", _] => RedisReply::OK,
-            ["SCAN", _, "COUNT", _] => {
-                let keys = (0..KEYS.len()).filter(|key| self.value(who, *key).is_some());
-                let keys = keys.map(|key| RedisReply::bulk(KEYS[key])).collect();
-                RedisReply::Array(vec![RedisReply::bulk("0"), RedisReply::Array(keys)])
+            ["FUNCTION", ..] if !self.servers[who].version.starts_with('7') => {
+                RedisReply::error("ERR unknown command 'FUNCTION'")
             }
-            ["UNLINK", keys @ ..] => {
-                let wanted = (0..KEYS.len()).filter(|key| keys.contains(&KEYS[*key]));
-                let wanted: Vec<usize> = wanted.filter(|key| self.value(who, *key).is_some()).collect();
-                for key in &wanted {
-                    if !self.write_key(who, *key, None, now) {
-                        return RedisReply::error("READONLY You can't write against a read only replica.");
-                    }
-                    self.deleted.push(*key);
-                }
-                RedisReply::Integer(wanted.len() as i64)
-            }
+            ["FUNCTION", "LIST", "WITHCODE"] => RedisReply::Array(Vec::new()),
+            ["CLIENT", "ID"] => RedisReply::Integer(conn as i64),
             ["CLIENT", "PAUSE", ms, "WRITE"] => {
                 let ms: u64 = ms.parse().unwrap();
                 let server = &mut self.servers[who];
@@ -166,17 +155,18 @@ impl Fleet {
             }
             ["CLIENT", "KILL", "ID", id] => {
                 let id: u64 = id.parse().unwrap();
-                self.close(who, |other| other == id);
+                self.close(who, |other, _| other == id);
                 self.marks.push("order link: closes those of the past");
                 RedisReply::Integer(1)
             }
             ["CLIENT", "KILL", "TYPE", kind] => {
-                if *kind == "normal" {
-                    self.close(who, |other| other != conn);
-                }
+                let type_of = |other: &Conn| if other.is_subscribed { "pubsub" } else { "normal" };
+                self.close(who, |id, other| id != conn && type_of(other) == *kind);
                 RedisReply::Integer(1)
             }
-            _ => panic!("the model does not know {parts:?}"),
+            _ => {
+                self.key_command(who, conn, &parts, now).unwrap_or_else(|| panic!("the model does not know {parts:?}"))
+            }
         }
     }
 
@@ -216,9 +206,9 @@ impl Fleet {
         RedisReply::Array(vec![RedisReply::bulk(name), RedisReply::bulk(value)])
     }
 
-    fn close(&mut self, who: Index, which: impl Fn(u64) -> bool) {
+    fn close(&mut self, who: Index, which: impl Fn(u64, &Conn) -> bool) {
         let server = &mut self.servers[who];
-        let closing: Vec<u64> = server.conns.keys().copied().filter(|id| which(*id)).collect();
+        let closing: Vec<u64> = server.conns.iter().filter(|(id, conn)| which(**id, conn)).map(|(id, _)| *id).collect();
         for id in closing {
             if let Some(conn) = server.conns.remove(&id) {
                 self.ended.push((who, id, conn.owner));

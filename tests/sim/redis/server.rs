@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::{Address, NodeId, RunId};
+use cfgserver_redis::RedisReply;
 
 use super::{Index, Keeping, Minimum, Position};
 
@@ -120,6 +121,8 @@ pub(crate) struct Server {
     /// The calls of `CONFIG REWRITE` to this process, and whether the last one was not from a node.
     pub(crate) rewrites: u64,
     pub(crate) was_rewritten_by_others: bool,
+    /// The calls of `FLUSHALL` that have deleted single keys.
+    pub(super) flushes: u64,
     /// This process has been a master from its start.
     pub(crate) started_as_primary: bool,
     /// After a power cut: the moment up to which its files have the writes.
@@ -180,6 +183,26 @@ pub(crate) struct Conn {
     /// Requests that it has not read yet, and whether the other side has closed it after them.
     pub(crate) on_the_way: u32,
     pub(crate) is_left: bool,
+    /// Set by `CLIENT TRACKING ON`, and by `SUBSCRIBE`. Messages about changed keys need both.
+    pub(super) is_tracking: bool,
+    pub(super) is_subscribed: bool,
+    /// The messages that come before its next reply.
+    pub(super) messages: Vec<RedisReply>,
+}
+
+impl Conn {
+    pub(crate) const fn new(owner: Owner) -> Self {
+        Self {
+            owner,
+            name: None,
+            dead: false,
+            on_the_way: 0,
+            is_left: false,
+            is_tracking: false,
+            is_subscribed: false,
+            messages: Vec::new(),
+        }
+    }
 }
 
 /// Whose connection it is.
@@ -260,6 +283,7 @@ impl Server {
             saved_minimum: Minimum::default(),
             rewrites: 0,
             was_rewritten_by_others: false,
+            flushes: 0,
             started_as_primary: false,
             saved_until: None,
             lost_acks: Vec::new(),

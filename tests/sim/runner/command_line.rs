@@ -8,7 +8,7 @@ use clap::Parser;
 use super::sweep::Sweep;
 use super::{History, Seeds, Simulator};
 use crate::record::Story;
-use crate::{SIMULATORS, confirmed_writes, full, groups, joined, redis_clusters, workloads};
+use crate::{SIMULATORS, confirmed_writes, full, groups, joined, merges, redis_clusters, workloads};
 
 /// The first argument of a call from `scripts/sim`. Without it the binary is a test harness.
 pub(crate) const MARKER: &str = "--simulate";
@@ -21,6 +21,8 @@ struct Options {
     workloads: bool,
     #[arg(long, group = "simulator")]
     confirmed_writes: bool,
+    #[arg(long, group = "simulator")]
+    merges: bool,
     #[arg(long, group = "simulator")]
     full: bool,
     #[arg(long, group = "simulator")]
@@ -57,6 +59,7 @@ impl Options {
         let choices = [
             (self.workloads, &workloads::SIMULATOR),
             (self.confirmed_writes, &confirmed_writes::SIMULATOR),
+            (self.merges, &merges::SIMULATOR),
             (self.full, &full::SIMULATOR),
             (self.redis_clusters, &redis_clusters::SIMULATOR),
             (self.joined, &joined::SIMULATOR),

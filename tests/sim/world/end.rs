@@ -55,7 +55,9 @@ impl Simulation {
         let stage = Stage { core: &self.core, nodes: &self.nodes, clients: &self.clients };
         let wall = self.nodes.iter().map(|node| node.wall(&self.core)).min();
         self.quiet.lawful_ms = self.quiet.lawful_ms.max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
-        let limit = QUIET_MS + started_ms.max(self.quiet.answered_ms) + self.quiet.lawful_ms;
+        // A merge's backoff doubles with each failed attempt, so the last one is about as long as the faults have lasted.
+        let backoff_ms = if self.core.settings.merges_groups() { self.core.settings.chaos_ms } else { 0 };
+        let limit = QUIET_MS + started_ms.max(self.quiet.answered_ms) + self.quiet.lawful_ms + backoff_ms;
         let operator_ms = self.operator_arrives_ms(limit);
         let judged = self.core.judged.borrow().clone();
         let well = call.map_or_else(|| self.invariants.all_is_well(&stage), Err);
@@ -144,6 +146,12 @@ impl Simulation {
         }
     }
 
+    /// Whether the history of operators is checked. The log of workloads may start again from a backup, and a merge ends a group
+    /// that nobody has removed.
+    pub(super) fn has_history(&self) -> bool {
+        self.core.settings.workloads.is_none() && !self.core.settings.merges_groups()
+    }
+
     /// What the cluster did by itself is part of the history of operators: it is so when the leader knows it.
     pub(super) fn write_history(&mut self, facts: &[Fact]) {
         let now = self.core.now;
@@ -164,8 +172,7 @@ impl Simulation {
 
     /// What operators asked and heard has an order, and it ends with what there is.
     fn check_histories(&mut self) -> Result<(), String> {
-        if self.core.settings.workloads.is_some() {
-            // The log of these worlds may start again from a backup.
+        if !self.has_history() {
             return Ok(());
         }
         let (state, now) = (self.core.log.state(), self.core.now);

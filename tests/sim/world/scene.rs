@@ -8,7 +8,7 @@ use cfgserver_model::{Address, Group, GroupId, Instant, NodeId, Sighting, Term};
 use cfgserver_state::{Entry, State};
 
 use super::{Simulation, group_name};
-use crate::clients::Clients;
+use crate::clients::{Clients, Layout};
 use crate::core::Core;
 use crate::faults::Mode;
 use crate::invariants::{InfoReply, Listener, NodeScene, ProxyScene, Received, Scene};
@@ -165,6 +165,10 @@ impl Scene for Stage<'_> {
     fn places_of(&self, key: usize) -> Vec<Address> {
         let proxies = self.clients.ring_proxies.iter();
         proxies.filter_map(|proxy| proxy.sends(key)).collect()
+    }
+
+    fn wanted_layout(&self) -> Option<Layout> {
+        self.core.settings.merges_groups().then_some(self.clients.reshaping.wanted)
     }
 
     fn complaint(&self, group: &Group) -> Option<String> {

@@ -12,6 +12,7 @@ use cfgserver_model::{
 use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, ReplicatedMember, SharedSetting, State};
 
 use super::group_name;
+use crate::clients::Layout;
 use crate::core::{Core, START};
 use crate::log::Members;
 use crate::node::{WALL, peer};
@@ -108,6 +109,7 @@ pub(super) fn found(core: &mut Core) {
     }
     let request = match core.settings.work {
         Work::Split => Some(pool::request(false)),
+        Work::Merges => Some(Layout::Apart.request(&core.settings).to_string()),
         Work::Pool => Some(pool_request(core.settings.groups.len(), 1)),
         _ => None,
     };

@@ -22,6 +22,9 @@ const CONNECT_MS: u64 = 5_000;
 /// A node gives up reading a replication stream after this time.
 const READ_STREAM_MS: u64 = 3_000;
 
+/// The share of a merge's changes of keys that are late.
+const LATE_CHANGES_PERMILLE: u64 = 30;
+
 /// An open connection to a process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Socket {
@@ -127,7 +130,9 @@ impl Node {
         (requests, order): (Vec<Request>, Option<Given>),
         answer: ReplyAnswer,
     ) {
-        let late_ms = self.note_order(core, &purpose, order.as_ref());
+        let changes_keys = is_change_of_merge(&purpose, &requests);
+        let late_ms =
+            if changes_keys { delay_of_change(core) } else { self.note_order(core, &purpose, order.as_ref()) };
         let place = (socket.server, socket.conn);
         let Some(leader) = &mut self.leader else { return };
         if leader.sockets.ended.contains(&place) {
@@ -140,7 +145,7 @@ impl Node {
         if core.goes_to(self.id, socket.server) {
             let ms = core.delay() + late_ms;
             core.after(ms, event);
-        } else if is_order {
+        } else if is_order || changes_keys {
             core.hold(event);
         } else {
             return;
@@ -176,7 +181,7 @@ impl Node {
                 let visit = visit.clone();
                 core.fact(Fact::VisitSent { visit, order, applied });
             }
-            Purpose::Cleaning(_) | Purpose::Other => {}
+            Purpose::Cleaning(_) | Purpose::Merges | Purpose::Other => {}
         }
         if core.quiet || !core.chance.permille(core.settings.late_order_permille) {
             return 0;
@@ -204,6 +209,9 @@ impl crate::world::Simulation {
         if !instance.alive() || instance.starts != starts || !instance.conns.contains_key(&conn) {
             if sent.order.is_some() {
                 core.coverage.mark("order: lost with its connection");
+            } else if instance.starts == starts && instance.alive() && is_change_of_merge(&sent.purpose, &sent.requests)
+            {
+                core.coverage.mark("merge: a delayed change finds its connection closed");
             }
             return;
         }
@@ -221,6 +229,10 @@ impl crate::world::Simulation {
             core.tell(&name, || {
                 format!("is ordered by node {node}: {order}, answers {:?}", &replies[..replies.len() - 1])
             });
+        }
+        if is_change_of_merge(&sent.purpose, &sent.requests) {
+            let name = core.fleet.servers[server].name.clone();
+            core.tell(&name, || format!("gets from node {}: {:?}", sent.task.node, sent.requests));
         }
         match (sent.purpose, sent.order) {
             (Purpose::Orders(id), Some(given)) => core.fact(Fact::OrderDone {
@@ -240,7 +252,8 @@ impl crate::world::Simulation {
                     core.fact(Fact::KeyDeleted { group, server, key });
                 }
             }
-            _ => {}
+            (Purpose::Merges, Some(given)) => core.fact(Fact::MergeOrderDone(given.order)),
+            _ => core.fleet.deleted.clear(),
         }
         if core.comes_from(sent.task.node, server) {
             let (ms, answer) = (core.delay(), sent.answer.with(Ok(replies)));
@@ -248,6 +261,22 @@ impl crate::world::Simulation {
             core.after(ms, Event::TaskGoesOn { task, answer });
         }
     }
+}
+
+/// Whether these are the requests with which a merge changes the keys of its target.
+fn is_change_of_merge(purpose: &Purpose, requests: &[Request]) -> bool {
+    let is_change = |request: &Request| request[0] == "RESTORE" || request[0] == "UNLINK";
+    matches!(purpose, Purpose::Merges) && requests[0][0] == "SELECT" && requests.iter().any(is_change)
+}
+
+/// By how much such requests are late. Some arrive after their leader has given up, and a later attempt has ended.
+fn delay_of_change(core: &mut Core) -> u64 {
+    if core.quiet || !core.chance.permille(LATE_CHANGES_PERMILLE) {
+        return 0;
+    }
+    core.coverage.mark("merge: a change of keys is delayed");
+    let longest_ms = *core.chance.pick(&[200, 3_000, 25_000]);
+    core.chance.within(longest_ms / 2, longest_ms)
 }
 
 fn order_name(order: &Order) -> &'static str {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::planner::{ConfigFile, Order};
 use cfgserver_leader::conversations::{
-    InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, Request,
+    InstanceConnection, LostWritesQuery, MayWrite, OrderConnection, OrderLinks, QueryConnection, Request,
 };
 use cfgserver_model::replies::{LinkError, OrderError};
 use cfgserver_model::resp::Reply;
@@ -73,6 +73,18 @@ impl OrderLinks for Wires {
         Box::pin(async move {
             let mut link = with_timeout(&route, limit, async { Ok(route.connect().await?) }).await?;
             call(&route, &mut link, &requests, limit).await
+        })
+    }
+
+    fn open_for_questions(
+        &self,
+        to: InstanceConnectInfo,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn QueryConnection>, OrderError>> {
+        let route = self.route(to.address);
+        Box::pin(async move {
+            let link = with_timeout(&route, limit, async { Ok(route.connect().await?) }).await?;
+            Ok(Box::new(Questions { link, route }) as Box<_>)
         })
     }
 
@@ -147,6 +159,8 @@ impl Connection {
         if is_order && written == Err(LinkError::Closed) {
             wishes.push(Wish::Mark("order: connection closed under it"));
         }
+        // A subscription also gets messages, and lists nothing.
+        let filters = filters.into_iter().chain(std::iter::repeat(None));
         let filtered = written?.into_iter().zip(filters).map(|reply| match reply {
             (Reply::Bulk(list), Some(keep)) => {
                 let lines = list.split_inclusive(|byte| *byte == b'\n').filter(|line| keep(line));
@@ -183,12 +197,32 @@ impl Pipeline for Connection {
         }
     }
 
+    /// Messages travel with the next reply, so the caller waits in vain if none is left.
     async fn next_message(&mut self) -> Result<Reply, LinkError> {
+        if self.pending() == 0 && self.failed.is_none() {
+            return std::future::pending().await;
+        }
         self.next_reply().await
     }
 
     fn poison(&mut self, error: LinkError) {
         self.failed = Some(error);
+    }
+}
+
+/// A connection that is kept for queries.
+struct Questions {
+    link: Connection,
+    route: Route,
+}
+
+impl QueryConnection for Questions {
+    fn ask<'a>(
+        &'a mut self,
+        requests: &'a [Request],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
+        Box::pin(call(&self.route, &mut self.link, requests, limit))
     }
 }
 

@@ -1,0 +1,48 @@
+//! The simulator of merges: that of groups, with a pool that an operator merges and splits in turn while clients write through proxies.
+//! Faults strike at random times, and right after the steps of a merge.
+
+use cfgserver_test_support::chance::Chance;
+
+use crate::faults::{MERGE_KINDS, Mode, merge_steps};
+use crate::groups;
+use crate::invariants::{Invariants, MERGE_SITUATIONS};
+use crate::runner::Simulator;
+use crate::settings::Settings;
+use crate::world::Simulation;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "merges",
+    command: "scripts/sim --merges",
+    regression_seeds: &[],
+    seeds: 24,
+    goals,
+    rare_goals: &[],
+    shares: &[],
+    long_sweep: 10_000,
+    run: |seed, story| {
+        // A merge waits for all instances of its groups, so none fails for good.
+        let mode = if Mode::of(seed) == Mode::Beyond { Mode::Beyond } else { Mode::Inside };
+        let mut chance = Chance::new(seed);
+        groups::run(Simulation::new(Settings::draw_for_merges(&mut chance, mode), chance, story))
+    },
+    histories: &[],
+};
+
+fn goals() -> Vec<&'static str> {
+    let situations = [
+        "agent: cannot restart the proxy",
+        "fault: order delivered late",
+        "merge: a change of keys is delayed",
+        "merge: a delayed change finds its connection closed",
+        "merge: the operator withdraws it",
+        "order: take back",
+        "order: unpause",
+    ];
+    let faults = MERGE_KINDS.iter().map(|(_, name)| *name);
+    let rules = Invariants::about_merges().names();
+    let mut goals: Vec<&str> =
+        faults.chain(merge_steps()).chain(situations).chain(MERGE_SITUATIONS).chain(rules).collect();
+    goals.sort_unstable();
+    goals.dedup();
+    goals
+}
