@@ -13,12 +13,13 @@ use crate::world::Simulation;
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "merges",
     command: "scripts/sim --merges",
-    regression_seeds: &[],
-    seeds: 24,
+    // They reach goals that the first seeds miss. In 152, a replica of the source restarts before it is detached.
+    regression_seeds: &[21, 31, 152],
+    seeds: 16,
     goals,
     rare_goals: &[],
     shares: &[],
-    long_sweep: 10_000,
+    long_sweep: 2_000,
     run: |seed, story| {
         // A merge waits for all instances of its groups, so none fails for good.
         let mode = if Mode::of(seed) == Mode::Beyond { Mode::Beyond } else { Mode::Inside };

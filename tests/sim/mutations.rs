@@ -50,7 +50,8 @@ impl Kind {
     /// A mutation that changes decisions in seeds that still pass, so that only `--digest` shows it there.
     fn mutation_for_digest(self) -> Mutation {
         match self {
-            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Merges | Self::Full => Mutation::OffsetIgnored,
+            Self::Fast | Self::Workloads | Self::ConfirmedWrites | Self::Full => Mutation::OffsetIgnored,
+            Self::Merges => Mutation::MergeWithoutReplicas,
             Self::Shards => Mutation::ShardsMoveTogether,
             Self::Joined => Mutation::OlderWriteWins,
         }

@@ -3,6 +3,7 @@
 use cfgserver_api::commands::{Effect, dispatch};
 use cfgserver_linearizability::{Call, asked};
 use cfgserver_model::NodeId;
+use cfgserver_model::resp::Reply;
 use cfgserver_protocol::{AdminRequest, Write, WriteError, WriteReply};
 
 use super::{RETRY_MS, WRITE_MS, Writing, session, with_view, words};
@@ -55,6 +56,11 @@ impl Simulation {
         let Effect::Write { write, render } = effect else {
             if let Effect::Reply(reply) = &effect {
                 self.core.tell("operator", || format!("at node {node}: {text}: {reply:?}"));
+                let is_unknown = matches!(reply, Reply::Error(why) if why.contains("No such master"));
+                if is_unknown && self.core.settings.merges_groups() {
+                    // The group has been merged meanwhile.
+                    return self.admin_heard(&Err(WriteError::NoSuchGroup));
+                }
             }
             return self.admin_again(operator);
         };

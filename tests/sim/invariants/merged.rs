@@ -22,6 +22,7 @@ const SPLIT_AFTER_MERGE: &str = "merge: followed by a split";
 const STARTED_OVER: &str = "merge: starts over";
 const PURGED: &str = "merge: the copies of a cancelled one are deleted";
 const ABANDONED: &str = "merge: a source is found closed";
+const SPLIT_NEEDS_OPERATOR: &str = "merge: a half restarts after a split, which then waits for an operator";
 const RESTARTED_UNDETACHED: &str = "merge: a source's primary restarts before it is detached, and accepts a write";
 
 /// What should be reached.
@@ -91,7 +92,9 @@ impl Invariant for Merged {
 
     fn well(&self, scene: &dyn Scene) -> Result<(), String> {
         let (state, fleet) = (scene.state(), scene.fleet());
-        if let Some(wanted) = scene.wanted_layout().filter(|wanted| !wanted.is_reached(&state)) {
+        if let Some(wanted) = scene.wanted_layout().filter(|wanted| !wanted.is_reached(&state))
+            && !self.split_needs_operator(scene)
+        {
             return Err(format!("the pool is not {wanted:?}: {:?}", scene.planned_work()));
         }
         if let Some(who) = self.emptied.iter().find(|who| fleet.servers[**who].is_primary()) {
@@ -125,6 +128,24 @@ impl Merged {
         let server = &scene.fleet().servers[who];
         let was_overwritten = self.overwritten_at.get(&who).is_some_and(|at| *at >= self.cutover_at);
         server.running && server.started_at < self.cutover_at && !was_overwritten
+    }
+
+    /// Whether a half has restarted before the former primary has rejoined. The split then waits for an operator to choose between
+    /// their data, and must say so.
+    fn split_needs_operator(&self, scene: &dyn Scene) -> bool {
+        let state = scene.state();
+        let has_restarted = |name: &str| {
+            state.group_named(name).is_some_and(|group| !self.is_undisturbed(scene, primary_of(scene, group)))
+        };
+        let rows = scene.planned_work().map(|status| status.splits).unwrap_or_default();
+        let needs_operator = rows.iter().any(|row| {
+            let asks = row.waits.iter().any(|why| why.contains("--allow-old-data"));
+            asks && (has_restarted(&row.from) || has_restarted(&row.group))
+        });
+        if needs_operator {
+            scene.judges(SPLIT_NEEDS_OPERATOR);
+        }
+        needs_operator
     }
 
     fn key_changed(
