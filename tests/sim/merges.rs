@@ -13,8 +13,8 @@ use crate::world::Simulation;
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "merges",
     command: "scripts/sim --merges",
-    // They reach goals that the first seeds miss. In 152, a replica of the source restarts before it is detached.
-    regression_seeds: &[21, 31, 152],
+    // They reach goals that the first seeds miss. In 152, a replica of the source restarts before it is detached; in 32, its primary.
+    regression_seeds: &[21, 31, 32, 152],
     seeds: 16,
     goals,
     rare_goals: &[],

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_failover::planner::Order;
 use cfgserver_model::Group;
 use cfgserver_state::{Command, CommandOutcome, MergeStep, PlannedWorkChange, State};
 
@@ -23,7 +22,6 @@ const STARTED_OVER: &str = "merge: starts over";
 const PURGED: &str = "merge: the copies of a cancelled one are deleted";
 const ABANDONED: &str = "merge: a source is found closed";
 const SPLIT_NEEDS_OPERATOR: &str = "merge: a half restarts after a split, which then waits for an operator";
-const RESTARTED_UNDETACHED: &str = "merge: a source's primary restarts before it is detached, and accepts a write";
 
 /// What should be reached.
 pub(crate) const MERGE_SITUATIONS: [&str; 6] =
@@ -38,8 +36,6 @@ pub(super) struct Merged {
     overwritten_at: BTreeMap<Index, u64>,
     /// The instances of merged groups, until an operator uses them again.
     emptied: BTreeSet<Index>,
-    /// The primaries of closed or merged groups that no order has detached yet, with the process that was closed.
-    undetached: BTreeMap<Index, u32>,
     /// The keys that a flush of the target may have deleted, because their source had stopped taking writes.
     flushed: BTreeSet<usize>,
     has_split: bool,
@@ -70,10 +66,6 @@ impl Invariant for Merged {
             Fact::KeyChanged { server, key, found, value } => self.key_changed(scene, *server, *key, *found, *value),
             Fact::KeysFlushed { server } => {
                 self.keys_flushed(scene, *server);
-                Ok(())
-            }
-            Fact::VisitDone { server, order: Order::ReplicaOf { .. }, .. } => {
-                self.undetached.remove(server);
                 Ok(())
             }
             Fact::Overwritten(overwritten) => {
@@ -158,10 +150,6 @@ impl Merged {
     ) -> Result<(), String> {
         let state = scene.state();
         let instance = &scene.fleet().servers[server];
-        if self.undetached.get(&server).is_some_and(|starts| *starts != instance.starts) {
-            scene.judges(RESTARTED_UNDETACHED);
-            return Ok(());
-        }
         if self.emptied.contains(&server) {
             return Err(format!("{} was emptied, and accepts a write of {}", instance.name, KEYS[key]));
         }
@@ -198,7 +186,6 @@ impl Merged {
         let joining = after.memberships().flat_map(|(_, membership)| membership.joining.keys());
         for who in joining.filter_map(|address| scene.fleet().at(*address)) {
             self.emptied.remove(&who);
-            self.undetached.remove(&who);
         }
         match command {
             Command::OpenSplit { .. } => self.cutover_at = scene.now(),
@@ -209,17 +196,10 @@ impl Merged {
                 let target = before.group_named(merge.desired.into.as_str()).unwrap();
                 match step {
                     MergeStep::Copy if merge.copies > 0 => scene.judges(STARTED_OVER),
-                    MergeStep::Close => {
-                        self.cutover_at = scene.now();
-                        let primary = primary_of(scene, source);
-                        self.undetached.insert(primary, scene.fleet().servers[primary].starts);
-                    }
+                    MergeStep::Close => self.cutover_at = scene.now(),
                     MergeStep::Complete { .. } => return self.merged(scene, before, source, target),
                     MergeStep::Abandon => scene.judges(ABANDONED),
-                    MergeStep::Reopen => {
-                        self.flushed.clear();
-                        self.undetached.remove(&primary_of(scene, source));
-                    }
+                    MergeStep::Reopen => self.flushed.clear(),
                     MergeStep::Purged if merge.copies > 0 => return purged(scene, before, source, target),
                     _ => {}
                 }

@@ -130,10 +130,12 @@ pub(super) fn must_detach(
         // An append-only file does not show whose data it has. A process that starts much later may be a new owner's.
         let is_merged = left.was_merged && began(state, info) <= left.at.0 + RESTARTED_MS;
         // A replica that has restarted from its old file waits for its former primary, and would attach to that one's next group.
+        // That primary restarts as a replica of nobody.
         let followed = info.primary.and_then(|primary| membership.left.get(&primary));
-        let awaits_merged = is_merged && !info.primary_link_up && followed.is_some_and(|followed| followed.was_merged);
+        let awaits_merged = !info.primary_link_up && followed.is_some_and(|followed| followed.was_merged);
+        let is_from_old_file = is_merged && (awaits_merged || info.has_stepped_down());
         let has_restarted = (is_former || is_merged) && is_restarted(state, group, left.at, info);
-        let is_it = same_process || has_its_data || has_restarted || awaits_merged;
+        let is_it = same_process || has_its_data || has_restarted || is_from_old_file;
         return is_it && (left.was_member || follows_group);
     }
     let Some(joining) = membership.joining.get(&address) else {

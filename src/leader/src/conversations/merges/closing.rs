@@ -1,7 +1,7 @@
 //! The last step of a merge: the source stops taking writes, and one log entry moves its servers to the target.
 //!
 //! ```text
-//! commit "closing" -> pause writes -> last round -> step down -> nothing has changed since -> commit -> detach
+//! commit "closing" -> pause writes -> last round -> step down -> nothing has changed since -> save -> commit -> detach
 //! ```
 //!
 //! The pause may run out at any time. A write after that shows as a change once the source has stepped down, and the source then takes
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_maintenance::planned_work::{Visit, VisitOrder};
-use cfgserver_model::{Address, DurationMs, InstanceConnectInfo, InstanceInfo, RunId};
+use cfgserver_model::resp::request;
+use cfgserver_model::{Address, DurationMs, Group, InstanceConnectInfo, InstanceInfo, RunId};
 use cfgserver_state::{MergeStep, State};
 use tracing::{info, warn};
 
@@ -105,6 +106,7 @@ async fn hand_over(copier: &mut Copier<'_>, max_pause_ms: DurationMs) -> Result<
     if copier.source.changed_count() > 0 {
         return Ok(HandOver::TooSlow(format!("the pause of {} ran out before its last step", job.name())));
     }
+    save_role(job, connection.as_mut()).await?;
     Ok(HandOver::Done { pause_ms: context.now().since(paused_at) })
 }
 
@@ -118,24 +120,40 @@ fn source_process<'a>(job: &'a MergeJob<'_>) -> Result<&'a RunId, String> {
     process.ok_or_else(|| format!("{} has no known primary", job.name()))
 }
 
-/// Sends an order to the primary of a source, as long as that is closed.
+/// Returns the precondition of everything that is sent to a source's primary: the source is still closed.
+fn is_closed(source: &Group) -> impl Fn(&State, &InstanceInfo) -> bool + Sync {
+    |state, _| state.group(source.id).is_some_and(|group| group.is_closing && group.primary == source.primary)
+}
+
+fn source_fence<'a>(
+    job: &'a MergeJob<'_>,
+    is_desired: &'a (dyn Fn(&State, &InstanceInfo) -> bool + Sync),
+) -> Result<Fence<'a>, String> {
+    Ok(Fence { context: job.context, process: source_process(job)?, is_desired, timeout: Fence::ORDER_TIMEOUT })
+}
+
 async fn order_source(
     job: &MergeJob<'_>,
     connection: &mut dyn OrderConnection,
     order: &Order,
 ) -> Result<Option<InstanceInfo>, String> {
     let source = &job.groups.source;
-    let is_closed = |state: &State, _: &InstanceInfo| {
-        state.group(source.id).is_some_and(|group| group.is_closing && group.primary == source.primary)
-    };
-    let fence = Fence {
-        context: job.context,
-        process: source_process(job)?,
-        is_desired: &is_closed,
-        timeout: Fence::ORDER_TIMEOUT,
-    };
-    let sent = send_order(fence, job.term, (source, source.primary), connection, order).await;
+    let is_closed = is_closed(source);
+    let sent = send_order(source_fence(job, &is_closed)?, job.term, (source, source.primary), connection, order).await;
     sent.map_err(|error| format!("{}: {error}", source.primary))
+}
+
+/// Saves the present role of a source's primary. After a crash, one that has stepped down would otherwise take the writes of proxies
+/// that lag. A file that cannot be written is no error, as with every other role.
+async fn save_role(job: &MergeJob<'_>, connection: &mut dyn OrderConnection) -> Result<(), String> {
+    let source = &job.groups.source;
+    // With a minimum of replicas, the file has a start fence already.
+    if source.manages_minimum() || !source.config.rewrites_config {
+        return Ok(());
+    }
+    let is_closed = is_closed(source);
+    let sent = source_fence(job, &is_closed)?.send(connection, &[request(["CONFIG", "REWRITE"])]).await;
+    sent.map(drop).map_err(|error| format!("{}: {error}", source.primary))
 }
 
 /// Reopens a source that another attempt has closed. The entry that completes the merge may still be on its way to the log, and must
@@ -151,7 +169,8 @@ async fn reopen(job: &MergeJob<'_>) -> Result<(), String> {
         // A new connection closes the earlier ones, on which an order to step down may still be waiting.
         let mut connection = open(job, job.groups.source.primary).await?;
         let order = if connection.last_info().has_stepped_down() { Order::TakeBack } else { Order::Unpause };
-        order_source(job, connection.as_mut(), &order).await
+        order_source(job, connection.as_mut(), &order).await?;
+        save_role(job, connection.as_mut()).await
     };
     if let Err(error) = resume.await {
         warn!(target: "cfgserver::control", group = %job.name(), error, "cannot resume the writes of a merge's source");
@@ -173,10 +192,9 @@ async fn detach(job: &MergeJob<'_>) {
 
 /// Disconnects the clients that have come back, and lifts the minimum of replicas, which would hinder the instance in its next use.
 async fn release_former_primary(job: &MergeJob<'_>) {
-    let Ok(process) = source_process(job) else { return };
     let source = &job.groups.source;
     let is_detached = |_: &State, info: &InstanceInfo| info.is_detached();
-    let fence = Fence { context: job.context, process, is_desired: &is_detached, timeout: Fence::ORDER_TIMEOUT };
+    let Ok(fence) = source_fence(job, &is_detached) else { return };
     let mut orders = DISCONNECTS_MS.map(|delay_ms| (delay_ms, Order::CloseClients)).to_vec();
     if source.manages_minimum() {
         orders.push((0, Order::Require { replicas: 0 }));
