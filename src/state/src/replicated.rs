@@ -513,16 +513,17 @@ impl State {
         !is_idle || spreads || self.splits().next().is_some()
     }
 
-    /// Returns the groups affected by planned work: a drain, a placement goal, a membership change
-    /// or a split.
+    /// Returns the groups affected by planned work: a drain, a placement goal, a membership change,
+    /// a split or a merge.
     pub fn groups_with_planned_work(&self) -> BTreeSet<GroupId> {
         let drained = self.drains.iter().flat_map(|(host, drain)| self.groups_of_drain(*host, drain));
         let changing = self.memberships().filter(|(_, membership)| membership.is_active());
         let wishes = self.wishes.iter().copied();
         let splits = self.splits().flat_map(|(_, name, split)| [name, &split.from]);
-        let splits = splits.filter_map(|name| Some(self.group_named(name.as_str())?.id));
+        let merges = self.merges().flat_map(|(_, source, merge)| [source, &merge.desired.into]);
+        let reshaped = splits.chain(merges).filter_map(|name| Some(self.group_named(name.as_str())?.id));
         let changing = changing.map(|(id, _)| *id);
-        drained.chain(changing).chain(wishes).chain(splits).collect()
+        drained.chain(changing).chain(wishes).chain(reshaped).collect()
     }
 
     /// Returns the groups affected by a drain: those with an instance on the host, and those whose
