@@ -26,17 +26,21 @@ pub async fn poll_former_clients(context: &dyn LeaderContext) {
     });
     let revision = state.revision();
     let asked = former.map(|login| async move {
-        let (address, requests) = (login.address, vec![request(["CLIENT", "LIST"])]);
-        // A former primary that does not reply counts as having no clients.
-        let replies = context.links().ask(login, requests, QUERY_TIMEOUT).await.unwrap_or_default();
-        let hosts = match replies.first() {
-            Some(Reply::Bulk(list) | Reply::Verbatim(list)) => client_hosts(list),
-            _ => BTreeSet::new(),
-        };
-        (address, (revision, hosts))
+        let address = login.address;
+        (address, (revision, fetch_client_hosts(context, login).await))
     });
     let clients: FormerClients = all(asked).await;
     *context.former_clients() = clients;
+}
+
+/// Returns the hosts of an instance's clients that may be proxies. An instance that does not reply counts as having none.
+pub(super) async fn fetch_client_hosts(context: &dyn LeaderContext, login: InstanceConnectInfo) -> BTreeSet<IpAddr> {
+    let replies =
+        context.links().ask(login, vec![request(["CLIENT", "LIST"])], QUERY_TIMEOUT).await.unwrap_or_default();
+    match replies.first() {
+        Some(Reply::Bulk(list) | Reply::Verbatim(list)) => client_hosts(list),
+        _ => BTreeSet::new(),
+    }
 }
 
 /// Returns the hosts of the normal, unnamed clients in a `CLIENT LIST` reply. Proxies set no client

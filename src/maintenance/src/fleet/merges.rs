@@ -175,7 +175,7 @@ fn begin(draft: &mut FleetPlanDraft<'_>, groups: MergedGroups, survey: &MergeSur
     if !source.config.rewrites_config || !source.failed_rewrites.is_empty() {
         warn("Some emptied instances cannot save that they are detached: stop them for good after the merge.");
     }
-    if survey.forks.values().any(|fork| *fork == Fork::Bdrp) {
+    if survey.agentless_forks.values().any(|fork| *fork == Fork::Bdrp) {
         warn(
             "A BDRP without an agent keeps reading from the replicas in its file: remove those of merged groups first.",
         );

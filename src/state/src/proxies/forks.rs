@@ -49,13 +49,13 @@ impl Fork {
         }
     }
 
-    /// Returns why this fork would miss a `+switch-master` between these addresses.
+    /// Returns why this fork could not follow a switch between these addresses.
     pub fn switch_obstacle(self, from: Address, to: Address) -> Option<String> {
         let [old, new] = [from, to].map(|address| address.to_string());
         match self {
             Self::Bdrp if to.ip.is_ipv6() => Some(format!("BDRP cannot follow to the IPv6 address {to}")),
-            Self::Netease if old.starts_with(&new) || new.starts_with(&old) => Some(format!(
-                "NetEase's proxy compares addresses by prefix, and would take {to} for {from}: switch one group over first"
+            Self::Netease if new.starts_with(&old) => Some(format!(
+                "NetEase's proxy compares addresses by prefix, and would take {to} for {from} if it missed the event: switch one group over first"
             )),
             Self::Bdrp | Self::Netease => None,
         }

@@ -7,8 +7,10 @@ use cfgserver_maintenance::planned_work::{FleetObservations, MergeInstance, Merg
 use cfgserver_model::replies::{keys_per_database, parse_libraries, setting_value};
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{Address, Group, InstanceConnectInfo, Term};
+use cfgserver_state::proxies::Fork;
 
 use super::source::INVALIDATIONS;
+use crate::conversations::former_clients::fetch_client_hosts;
 use crate::conversations::key_scan::{NO_KEY, sample_keys};
 use crate::conversations::visits::read_info;
 use crate::conversations::{LeaderContext, LeaderObservations, QUERY_TIMEOUT, Request, all};
@@ -21,7 +23,7 @@ pub(in crate::conversations) async fn survey(
     term: Term,
     groups: &MergedGroups,
 ) -> MergeSurvey {
-    let MergedGroups { pool, source, target, desired, .. } = groups;
+    let MergedGroups { source, target, .. } = groups;
     let reads = vec![
         request(["MEMORY", "USAGE", NO_KEY]),
         request(["PTTL", NO_KEY]),
@@ -46,6 +48,20 @@ pub(in crate::conversations) async fn survey(
         Err(why) => note_failure(&mut found.instances, target.primary, why),
     }
 
+    note_proxies(context, term, groups, &mut found);
+    if found.agentless_forks.values().any(|fork| *fork == Fork::Bdrp) {
+        let replicas: Vec<Address> = source.replicas().map(|(address, _)| *address).collect();
+        let clients = replicas.into_iter().map(|address| async move {
+            (address, fetch_client_hosts(context, InstanceConnectInfo::new(address, &source.config)).await)
+        });
+        found.replica_clients = all(clients).await;
+    }
+    found
+}
+
+/// Records what the leader knows of the pool's proxies.
+fn note_proxies(context: &dyn LeaderContext, term: Term, groups: &MergedGroups, found: &mut MergeSurvey) {
+    let MergedGroups { pool, source, desired, .. } = groups;
     let state = context.state();
     let seen = LeaderObservations::new(context, term, &state);
     found.chars = seen.chars(&pool.name, &desired.ignored_proxies);
@@ -53,9 +69,8 @@ pub(in crate::conversations) async fn survey(
     let mut registry = context.registry();
     let proxies = registry.for_term(term, seen.now);
     found.forks = proxies.forks(&pool.name);
-    found.forks.extend(proxies.without_agent(&pool.name, seen.now));
+    found.agentless_forks = proxies.without_agent(&pool.name, seen.now);
     found.ejecting_proxies = proxies.ejecting(&pool.name);
-    found
 }
 
 /// Records why an instance cannot be sampled, unless its other replies already say so.

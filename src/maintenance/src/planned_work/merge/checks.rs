@@ -1,11 +1,12 @@
 //! The blockers of a merge. `plan` and the running merge ask the same questions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_failover::planner::{IncomingData, InstanceCapacity, capacity_blockers};
-use cfgserver_model::pools::{DesiredMerge, KeyOwner, Merge, MergeStage, Pool, is_relay_key};
+use cfgserver_model::pools::{DesiredMerge, KeyOwner, Merge, MergeStage, Pool, PoolServer, is_relay_key};
 use cfgserver_model::replies::missing_libraries;
 use cfgserver_model::ring::CharSign;
 use cfgserver_model::text::{data_size, quoted_bytes};
@@ -72,8 +73,12 @@ pub struct MergeSurvey {
     /// The data that the same file brings to the target from other sources.
     pub other_bytes: u64,
     pub chars: Option<CharSign>,
-    /// The forks that may use the pool, with or without an agent.
+    /// The forks whose agents track the pool.
     pub forks: BTreeMap<String, Fork>,
+    /// The forks that may use the pool, and learn of the merge only from `+switch-master`.
+    pub agentless_forks: BTreeMap<String, Fork>,
+    /// The hosts that may have a proxy which reads from each replica of the source.
+    pub replica_clients: BTreeMap<Address, BTreeSet<IpAddr>>,
     pub ejecting_proxies: Vec<String>,
     /// The proxies that would stay with the source's primary, each with its server that tracks no group.
     pub pinned_proxies: BTreeMap<String, String>,
@@ -250,12 +255,39 @@ impl MergedGroups {
         for (proxy, server) in &survey.pinned_proxies {
             add(proxy, format!("its server {server} tracks no group, and would stay with the emptied instances"));
         }
-        for (proxy, fork) in &survey.forks {
+        for (proxy, fork) in survey.forks.iter().chain(&survey.agentless_forks) {
             if let Some(why) = fork.switch_obstacle(self.source.primary, self.target.primary) {
                 add(proxy, why);
             }
         }
+        for (proxy, fork) in &survey.agentless_forks {
+            for why in self.needs_agent(survey, proxy, *fork) {
+                add(proxy, format!("{why}, or give it an agent (--ignore-proxy if it does not serve this pool)"));
+            }
+        }
         reasons.lines()
+    }
+
+    /// Returns why events alone would leave the fork on `host` with the emptied instances, and what to do.
+    fn needs_agent(&self, survey: &MergeSurvey, host: &str, fork: Fork) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if fork != Fork::Bdrp {
+            return reasons;
+        }
+        let source = &self.source.name;
+        let is_deaf = |server: &&PoolServer| {
+            let followed = self.pool.announced_group(server).as_str().split_once('-');
+            server.group == *source && followed.is_none_or(|(_, name)| name != server.name.as_str())
+        };
+        if let Some(PoolServer { name, .. }) = self.pool.config.servers.iter().find(is_deaf) {
+            reasons.push(format!("BDRP follows only groups that are named POOL-SERVER, so its server {name} would not leave {source}: stop it"));
+        }
+        // An event moves only the primary of a server.
+        let is_reader = |hosts: &BTreeSet<IpAddr>| host.parse::<IpAddr>().is_ok_and(|host| hosts.contains(&host));
+        if let Some((replica, _)) = survey.replica_clients.iter().find(|(_, hosts)| is_reader(hosts)) {
+            reasons.push(format!("BDRP would keep reading from {replica}: restart it without that replica"));
+        }
+        reasons
     }
 
     fn instance_blockers(&self, survey: &MergeSurvey) -> Vec<String> {
