@@ -1,13 +1,13 @@
 //! `cfgserver merge`: fetches a pool's topology, and prints the fleet-file server entries that halve its groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use cfgserver_client::ask::{EXIT_OK, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_model::GroupName;
-use cfgserver_model::pools::{ServerName, Topology};
+use cfgserver_model::pools::{ServerName, Topology, TopologyServer};
 use cfgserver_model::ring::Distribution;
 use clap::Args;
 
@@ -50,20 +50,20 @@ fn entries(pool: &Topology, only: Option<&str>) -> Result<String, String> {
     if pool.rules.distribution == Distribution::Random {
         return Err(format!("pool {name} distributes keys randomly, so they do not belong to any one server"));
     }
-    let mut targets = targets(pool);
+    let mut choices = doublings(&pool.servers);
+    choices.push(halves(pool));
+    let mut refusal = format!("pool {name} has only one group");
     if let Some(only) = only {
         let server = pool.servers.iter().find(|server| server.name.as_str() == only);
         let group = &server.ok_or_else(|| format!("pool {name} has no server {only}"))?.group;
-        targets.retain(|source, target| [*source, *target].contains(&group));
-        if targets.is_empty() {
-            return Err(format!(
-                "{group} has no partner: in the fleet file, give its servers the group that should take their keys"
-            ));
+        for targets in &mut choices {
+            targets.retain(|source, target| [*source, *target].contains(&group));
         }
+        refusal = format!(
+            "{group} has no partner: in the fleet file, give its servers the group that should take their keys"
+        );
     }
-    if targets.is_empty() {
-        return Err(format!("pool {name} has only one group"));
-    }
+    let targets = choices.into_iter().find(|targets| !targets.is_empty()).ok_or(refusal)?;
     let mut text = format!("# In [pools.{name}], replace the lines of these servers. Then: cfgserver plan FILE\n");
     for server in &pool.servers {
         let Some(target) = targets.get(&server.group) else { continue };
@@ -74,9 +74,30 @@ fn entries(pool: &Topology, only: Option<&str>) -> Result<String, String> {
     Ok(text)
 }
 
-/// Returns the target of each group that is merged. A split appends its servers in the order of the existing ones, so each group in the
+/// The target of each group that is merged.
+type Targets<'a> = BTreeMap<&'a GroupName, &'a GroupName>;
+
+/// Returns the merges that undo each split which has doubled the servers, the last one first. Such a split may have given only one of
+/// its new servers a group, so the order of the groups does not show where that group came from.
+fn doublings(mut servers: &[TopologyServer]) -> Vec<Targets<'_>> {
+    let mut doublings = Vec::new();
+    loop {
+        let (old, new) = servers.split_at(servers.len() / 2);
+        let is_named_after =
+            |(copy, model): (&TopologyServer, &TopologyServer)| copy.name.as_str().ends_with(model.name.as_str());
+        if old.is_empty() || old.len() != new.len() || !new.iter().zip(old).all(is_named_after) {
+            return doublings;
+        }
+        let older: BTreeSet<&GroupName> = old.iter().map(|server| &server.group).collect();
+        let pairs = new.iter().zip(old).map(|(copy, model)| (&copy.group, &model.group));
+        doublings.push(pairs.rev().filter(|(source, _)| !older.contains(source)).collect());
+        servers = old;
+    }
+}
+
+/// Returns the merges that halve the groups. A split appends its servers in the order of the existing ones, so each group in the
 /// second half of the pool goes to its counterpart in the first. Parts go back to the server that they were split from.
-fn targets(pool: &Topology) -> BTreeMap<&GroupName, &GroupName> {
+fn halves(pool: &Topology) -> Targets<'_> {
     let mut families: BTreeMap<&ServerName, Vec<&GroupName>> = BTreeMap::new();
     let mut all = Vec::new();
     for server in &pool.servers {
@@ -129,6 +150,12 @@ mod tests {
         let halved = pool(&[("s1", "a", None), ("s2", "b", None), ("b-s1", "a", None), ("b-s2", "b", None)]);
         assert_eq!(lines(&halved, None), [r#"{ name = "s2", group = "a" },"#, r#"{ name = "b-s2", group = "a" },"#]);
         assert!(entries(&pool(&[("s1", "a", None), ("s2", "a", None)]), None).unwrap_err().contains("only one group"));
+    }
+
+    #[test]
+    fn a_server_that_was_split_alone_gets_its_own_keys_back() {
+        let split = pool(&[("s1", "a", None), ("s2", "b", None), ("b-s1", "a", None), ("b-s2", "c", None)]);
+        assert_eq!(lines(&split, None), [r#"{ name = "b-s2", group = "b" },"#]);
     }
 
     #[test]

@@ -81,6 +81,10 @@ fn of_merged(pool: &Topology, times: usize, only: Option<&str>) -> Option<Vec<Sp
         groups.entry(server.group.as_str()).or_default().push(server);
     }
     groups.retain(|_, servers| only.is_none_or(|only| servers.iter().any(|server| server.name.as_str() == only)));
+    // The first servers keep their group. A new group would get the name of that one from the server that it is named after.
+    for (group, servers) in &mut groups {
+        servers.sort_by_key(|server| format!("{}-{}", pool.pool, server.name) != *group);
+    }
     let is_merged =
         |servers: &Vec<&TopologyServer>| servers.len() >= times && servers.iter().any(|server| server.alias.is_some());
     groups
@@ -264,6 +268,14 @@ mod tests {
         assert_eq!(groups, [("n3".to_owned(), None), ("n4".to_owned(), Some("p-n3".to_owned()))]);
         let refused = more_servers(&shared, 8, None).unwrap_err();
         assert!(refused.contains("with --times 4"), "{refused}");
+    }
+
+    #[test]
+    fn a_split_after_a_merge_into_a_later_group_gives_the_merged_server_its_group_back() {
+        let mut merged = pool(Distribution::Modula, &[("s1", 1, "p-s2"), ("s2", 1, "p-s2")]);
+        merged.servers[0].alias = Some(GroupName::new("p-s1").unwrap());
+        let new = more_servers(&merged, 2, None).unwrap();
+        assert_eq!(new, [SplitServerEntry::moved(&merged.servers[0], None)]);
     }
 
     #[test]
