@@ -1,5 +1,6 @@
 //! Two groups become one under writers, by real Redis and real nodes.
 
+mod forks;
 mod scene;
 
 use std::process::Command;
