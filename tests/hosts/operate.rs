@@ -15,6 +15,7 @@ mod fleet;
 mod fleet_file;
 mod joined;
 mod losses;
+mod merges;
 mod operator;
 mod options;
 mod process;
@@ -106,6 +107,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         run.clients.pulse.take_ms();
         run.play(number, &steps);
         todo::finish(&mut run);
+        merges::end(&mut run);
         let is_planned = steps.iter().all(|step| step.kind == Kind::Planned);
         lost = judge.judge(&mut run, if is_planned { Kind::Planned } else { Kind::Accident });
         lost.append(&mut run.take_violations());

@@ -51,7 +51,9 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
             return Some(format!("{}: {text}", group.name));
         }
     }
-    if let Some(text) = split_complaint(fleet).or_else(|| fleet.shards.iter().find_map(|shards| shards.complaint())) {
+    if let Some(text) =
+        split_or_merge_complaint(fleet).or_else(|| fleet.shards.iter().find_map(|shards| shards.complaint()))
+    {
         return Some(text);
     }
     if let Some(text) = fleet.nodes.iter().find_map(protection_complaint) {
@@ -97,12 +99,13 @@ fn protection_complaint(node: &Node) -> Option<String> {
     (!is_protected).then(|| format!("node {} is not protected: {change:?}", node.id))
 }
 
-/// A split that has not ended, and what it waits for.
-fn split_complaint(fleet: &Fleet) -> Option<String> {
+/// A split or a merge that has not ended, and what it waits for.
+pub(crate) fn split_or_merge_complaint(fleet: &Fleet) -> Option<String> {
     let reply = fleet.nodes.iter().find_map(|node| operator::ask(node, &["CFG", "CHANGES", "JSON"]))?;
     let changes: Json = serde_json::from_str(reply.text()).ok()?;
-    let split = changes["splits"].as_array()?.first()?;
-    Some(format!("a split has not ended: {split}"))
+    let complaint =
+        |(list, kind): (&str, &str)| Some(format!("a {kind} has not ended: {}", changes[list].as_array()?.first()?));
+    [("splits", "split"), ("merges", "merge")].into_iter().find_map(complaint)
 }
 
 /// Whether a replica gets what the primary writes: from it, through a keeper, or through another instance of the group.

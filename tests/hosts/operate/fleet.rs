@@ -17,6 +17,7 @@ use super::design::{
 };
 use super::fleet_file::{FleetFile, PoolSection, quoted};
 use super::joined::Joined;
+use super::merges::Merge;
 use super::operator::{self, Done, PASSWORD, USER};
 use super::proxies::Proxy;
 use super::releases::Programs;
@@ -69,6 +70,8 @@ pub(crate) struct Fleet {
     pub(crate) keepers: Vec<Keeper>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) groups: Vec<Group>,
+    /// The merge of this round.
+    pub(crate) merge: Option<Merge>,
     pub(crate) shards: Vec<Shards>,
     pub(crate) joined: Joined,
     pub(crate) proxies: Vec<Proxy>,
@@ -93,6 +96,7 @@ impl Fleet {
             keepers: Vec::new(),
             hosts: hosts(),
             groups: Vec::new(),
+            merge: None,
             shards: Vec::new(),
             joined: Joined::default(),
             proxies: Vec::new(),
@@ -336,6 +340,11 @@ impl Fleet {
     pub(crate) fn protects_writes(&self, group: usize) -> bool {
         let written = self.file.groups.get(&self.groups[group].name);
         written.is_some_and(|written| written.section.settings.contains_key(CONFIRMING_REPLICAS))
+    }
+
+    /// Whether a group has left the fleet file in this round, to be merged into another.
+    pub(crate) fn is_merged(&self, group: usize) -> bool {
+        self.merge.is_some_and(|merge| merge.source == group)
     }
 
     /// The member that is published as the primary of a group.

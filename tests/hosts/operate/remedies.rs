@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use serde_json::Value as Json;
+
 use super::clients::look;
+use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
 use super::joined;
+use super::merges::Merge;
 use super::run::Run;
 use super::server::Server;
 use crate::moment::{last, ms};
@@ -34,6 +38,8 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
     if run.books.is_restored {
         attach_to_primary(run, complaint);
         name_primaries(run, complaint);
+        repeat_merge(run, complaint);
+        prune_merged(run, complaint);
     }
     if let Some(since) = run.books.takeover_forgotten_since() {
         for (second, primary) in second_primaries(&run.fleet, complaint) {
@@ -66,6 +72,29 @@ fn attach_to_primary(run: &mut Run, complaint: &str) {
     }
 }
 
+/// Restored nodes know nothing of this round's merge, and refuse it: it is done, or it has left copies in its target.
+fn repeat_merge(run: &mut Run, complaint: &str) {
+    let Some(merge) = run.fleet.merge.filter(|_| complaint.contains("cannot be merged into")) else { return };
+    if run.fleet.groups[merge.source].members.iter().all(Server::is_detached) {
+        run.todo.apply(&["--allow-key-moves", SPLIT_POOL]);
+    } else if complaint.contains("--drop-foreign-keys") {
+        run.todo.apply(&["--drop-foreign-keys"]);
+    }
+}
+
+/// The backup is older than a merge, so the nodes miss the instances of a group that the fleet file no longer has.
+fn prune_merged(run: &mut Run, complaint: &str) {
+    if !complaint.contains(SPLIT_POOL) {
+        return;
+    }
+    let plan: Json =
+        serde_json::from_str(&run.fleet.command(&["plan", "fleet.toml", "--json"]).output).unwrap_or_default();
+    if let Some(unlisted) = plan["unlisted"].as_array().filter(|unlisted| !unlisted.is_empty()) {
+        let done = run.fleet.apply(&["--prune", &unlisted.len().to_string()]);
+        run.say(format!("{} is pruned: exit code {}", plan["unlisted"], done.code));
+    }
+}
+
 /// Instances of a group that protects its writes have restarted as replicas of nothing, and restored nodes have no proof of
 /// which has the confirmed ones. Runs the command that the status proposes; those writes are checked as usual.
 fn name_primaries(run: &mut Run, complaint: &str) {
@@ -73,8 +102,7 @@ fn name_primaries(run: &mut Run, complaint: &str) {
         let Group { name, members, .. } = &run.fleet.groups[place];
         let is_replica = |member: &Server| member.fact("replication", "role").as_deref() == Some("slave");
         // `cfgserver run` starts an instance as a replica of nothing while the leader is in doubt about the primary.
-        let is_detached = |member: &Server| member.fact("replication", "master_port").as_deref() == Some("0");
-        let needs_operator = members.iter().all(is_replica) || members.iter().any(is_detached);
+        let needs_operator = members.iter().all(is_replica) || members.iter().any(Server::is_detached);
         if !run.fleet.protects_writes(place) || !complaint.contains(name) || !needs_operator {
             continue;
         }
@@ -191,6 +219,9 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
     if complaint.contains("cfgserver balance") {
         fleet.command(&["balance", "--yes"]);
     }
+    if let Some(merge) = fleet.merge {
+        upgrade_target(fleet, merge, complaint);
+    }
     for group in &mut fleet.groups {
         let newest = group.members.iter().map(|member| member.release).max();
         for member in &mut group.members {
@@ -204,6 +235,25 @@ fn look_after(fleet: &mut Fleet, complaint: &str) {
             member.release = newest.unwrap_or(member.release);
             member.start(&fleet.programs);
         }
+    }
+}
+
+/// The source of a merge was upgraded meanwhile, and the target cannot load its keys. Upgrades one instance, replicas first.
+fn upgrade_target(fleet: &mut Fleet, Merge { source, target }: Merge, complaint: &str) {
+    let Group { name, members, .. } = &fleet.groups[source];
+    let newest = members.iter().map(|member| member.release).max();
+    let Some(release) = newest.filter(|_| complaint.contains(&format!(", and {name} "))) else { return };
+    let primary = fleet.primary(target);
+    let Group { name, members, .. } = &fleet.groups[target];
+    let older = (0..members.len()).filter(|member| members[*member].release < release);
+    let Some(member) = older.min_by_key(|member| Some(*member) == primary) else { return };
+    if Some(member) == primary {
+        fleet.command(&["switchover", name, "--yes"]);
+    } else {
+        let server = &mut fleet.groups[target].members[member];
+        server.stop();
+        server.release = release;
+        server.start(&fleet.programs);
     }
 }
 

@@ -10,6 +10,7 @@ use cfgserver_test_support::checkers::writes::{Write, ip};
 
 use super::clients::Clients;
 use super::fleet::Fleet;
+use super::merges::Merge;
 use super::operator::{self, Done, Typed};
 use super::proxies::Door;
 use super::steps::Step;
@@ -112,10 +113,32 @@ impl Excuses {
         }
     }
 
+    /// A merged group has left the fleet. What it may have lost is missing from its target now, and later groups move up.
+    pub(crate) fn merge(&mut self, Merge { source, target }: Merge) {
+        if let Some(from) = self.forgiven.remove(&source) {
+            self.forgiven.entry(target).and_modify(|known| *known = from.min(*known)).or_insert(from);
+        }
+        close_gap(&mut self.forgiven, source);
+        close_gap(&mut self.given_up, source);
+        close_gap(&mut self.by_hand, source);
+        close_gap(&mut self.away, source);
+        self.repaired = self.repaired.iter().filter_map(|place| place_without(*place, source)).collect();
+    }
+
     /// The instance is a healthy replica again, so that the next one that stops excuses no loss.
     pub(crate) fn bring_back(&mut self, group: usize, address: SocketAddr) {
         self.away.retain(|of, away| (*of, *away) != (group, address));
     }
+}
+
+/// The place of a group once the one at `gone` has left the fleet.
+fn place_without(place: usize, gone: usize) -> Option<usize> {
+    (place != gone).then(|| place - usize::from(place > gone))
+}
+
+fn close_gap<T>(by_place: &mut BTreeMap<usize, T>, gone: usize) {
+    let entries = std::mem::take(by_place).into_iter();
+    by_place.extend(entries.filter_map(|(place, value)| Some((place_without(place, gone)?, value))));
 }
 
 impl Run {
@@ -205,6 +228,13 @@ impl Run {
             last(self.chance.within(0, AMID_MS));
             self.begin_next();
         }
+    }
+
+    /// Does a part of the present step in which no other step begins.
+    pub(crate) fn undisturbed(&mut self, part: fn(&mut Self)) {
+        let (due, moments) = (std::mem::take(&mut self.due), self.moments);
+        part(self);
+        (self.due, self.moments) = (due, moments);
     }
 
     /// Lets so much time pass; another step may begin, and take longer.

@@ -327,6 +327,11 @@ impl Server {
         Some(self.call(&["INFO", section])?.info(name)?.trim().to_owned())
     }
 
+    /// Whether it is a replica of nothing.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.fact("replication", "master_port").as_deref() == Some("0")
+    }
+
     /// The instance, or the keeper, that it follows.
     pub(crate) fn source(&self) -> Option<SocketAddr> {
         let (host, port) = (self.fact("replication", "master_host")?, self.fact("replication", "master_port")?);

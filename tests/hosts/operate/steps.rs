@@ -8,6 +8,7 @@ mod failovers;
 mod hosts;
 mod joined;
 mod keepers;
+mod merges;
 mod mishaps;
 mod mistakes;
 mod nodes;
@@ -65,6 +66,7 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("new-group", 1, applies::new_group),
     planned("split", 1, splits::split),
     planned("cancelled-split", 3, splits::cancel),
+    planned("merge", 1, merges::merge),
     planned("full-memory", 2, refusals::full_memory),
     planned("no-replicas", 2, refusals::no_replicas),
     planned("min-replicas", 3, refusals::min_replicas),

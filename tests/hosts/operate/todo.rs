@@ -62,6 +62,11 @@ impl Todo {
     pub(crate) fn leaves(&mut self, group: usize, address: SocketAddr) {
         self.leaving.push((group, address));
     }
+
+    /// Whether an instance has yet to leave this group.
+    pub(crate) fn is_leaving(&self, group: usize) -> bool {
+        self.leaving.iter().any(|(of, _)| *of == group)
+    }
 }
 
 /// The file is applied: stops the instances that have left their groups, and gives their addresses free.
@@ -81,10 +86,16 @@ pub(crate) fn end_moves(run: &mut Run) {
             ask(&["CFG", "REPLICA", "REMOVE", name, &address]);
             within(REMOVED, || (!is_member()).then_some(()));
         }
-        let forgotten = ask(&["CFG", "REPLICA", "FORGET", &address]);
-        if !forgotten.as_ref().is_some_and(Value::is_ok) && run.is_alone() {
-            run.violate(format!("CFG REPLICA FORGET {address}: {forgotten:?}"));
-        }
+        forget(run, leaves);
+    }
+}
+
+/// Gives the address of a former member free.
+pub(crate) fn forget(run: &mut Run, address: SocketAddr) {
+    let words = ["CFG", "REPLICA", "FORGET", &address.to_string()];
+    let forgotten = run.fleet.nodes.iter().find_map(|node| operator::ask(node, &words));
+    if !forgotten.as_ref().is_some_and(Value::is_ok) && run.is_alone() {
+        run.violate(format!("CFG REPLICA FORGET {address}: {forgotten:?}"));
     }
 }
 

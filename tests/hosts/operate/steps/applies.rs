@@ -62,8 +62,8 @@ pub(super) fn plan_and_apply(run: &mut Run, options: &[&str]) {
     for (group, now) in places(run) {
         let switches = |change: &Json| {
             let is_meant = change["group"] == group.as_str() || change["from"] == group.as_str();
-            let is_new = matches!(change["change"].as_str(), Some("split-group" | "add-group"));
-            is_meant && (change["switches"] == true || is_new)
+            let is_new_or_gone = matches!(change["change"].as_str(), Some("split-group" | "add-group" | "merge-group"));
+            is_meant && (change["switches"] == true || is_new_or_gone)
         };
         let is_announced = changes.iter().any(switches);
         if run.is_alone() && before.get(&group) != Some(&now) && !is_announced {
@@ -113,7 +113,8 @@ pub(super) fn settings(run: &mut Run) {
 
 /// A group gets another host of the same region for one of its instances.
 pub(super) fn move_group(run: &mut Run) {
-    let group = run.chance.index(run.fleet.groups.len());
+    let groups: Vec<usize> = (0..run.fleet.groups.len()).filter(|group| !run.fleet.is_merged(*group)).collect();
+    let group = *run.chance.pick(&groups);
     let member = run.chance.index(run.fleet.groups[group].members.len());
     let used = run.fleet.hosts_of(group);
     let one = &run.fleet.groups[group];
@@ -162,8 +163,8 @@ pub(super) fn new_instances(run: &mut Run, like: usize, access: &Access) -> Vec<
 
 /// A group that nobody had before, with a client of its own.
 pub(super) fn new_group(run: &mut Run) {
-    let number = run.fleet.groups.len();
-    let like = run.chance.index(number);
+    let like = run.chance.index(run.fleet.groups.len());
+    let number = run.fleet.groups.iter().filter(|group| group.name.starts_with("new-")).count() + 1;
     let access = Access::default();
     let group = Group {
         name: format!("new-{number}"),

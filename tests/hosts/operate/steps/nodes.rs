@@ -185,7 +185,8 @@ fn change_nodes(run: &mut Run, helper: usize, words: &[&str]) {
 /// All nodes are lost after a primary has moved: the cluster is founded again from a backup, which may be one of before.
 pub(super) fn restore(run: &mut Run) {
     let file = operator::folder().join("cluster.backup");
-    let is_old = run.chance.permille(500) && run.backups.len() > 1;
+    // An older backup needs `--allow-key-moves`, with which the operator would give up the keys of a merge that has yet to be done.
+    let is_old = run.chance.permille(500) && run.backups.len() > 1 && run.fleet.merge.is_none();
     if let Err(why) = operator::backup(&run.fleet.nodes, &file) {
         if run.is_alone() {
             run.violate(format!("no backup: {why}"));

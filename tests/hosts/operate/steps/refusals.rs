@@ -53,6 +53,9 @@ fn expect_reason(run: &mut Run, group: usize, primary: SocketAddr, request: &[&s
 }
 
 fn set(run: &mut Run, group: usize, values: &[(&str, String)]) {
+    if run.fleet.is_merged(group) {
+        return;
+    }
     let name = &run.fleet.groups[group].name;
     let section = &mut run.fleet.file.groups.get_mut(name).unwrap().section;
     let values = values.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
@@ -91,7 +94,7 @@ pub(super) fn full_memory(run: &mut Run) {
 
 /// Whether the fleet file may set the group's minimum: the leader manages that of a group that protects its writes.
 fn takes_minimum(run: &Run, group: usize) -> bool {
-    !run.fleet.protects_writes(group)
+    !run.fleet.protects_writes(group) && !run.fleet.is_merged(group)
 }
 
 fn minimum(count: u64) -> [(&'static str, String); 1] {

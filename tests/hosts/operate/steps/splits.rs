@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use super::applies::{new_instances, plan_and_apply};
+use super::merges::await_pool;
 use crate::moment::within;
+use crate::node::Node;
 use crate::operate::design::{CONFIRMING_REPLICAS, SPLIT_POOL};
-use crate::operate::fleet::Group;
+use crate::operate::fleet::{Group, published_by};
+use crate::operate::merges::place_of;
 use crate::operate::run::Run;
 
 /// All nodes have applied an entry by then.
@@ -13,9 +16,12 @@ const APPLIED: Duration = Duration::from_secs(3);
 
 /// Writes the servers into the file that `cfgserver split` prints; returns the group that is split, and the new one.
 fn write_servers(run: &mut Run) -> Option<(String, Group)> {
+    if run.fleet.merge.is_some() && !await_pool(run) {
+        return None;
+    }
     let pool = run.fleet.file.pools.get(SPLIT_POOL)?;
     let (server, old) = run.chance.pick(&pool.servers).clone();
-    let like = run.fleet.groups.iter().position(|group| group.name == old)?;
+    let like = place_of(&run.fleet, &old)?;
     let access = run.fleet.groups[like].access.clone();
     let members = new_instances(run, like, &access);
     let addresses: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
@@ -39,7 +45,12 @@ fn write_servers(run: &mut Run) -> Option<(String, Group)> {
         } else {
             words.nth(1)?.to_owned()
         };
-        run.fleet.file.pools.get_mut(SPLIT_POOL)?.servers.push((name, group));
+        // After a merge, the split moves servers that the pool has already.
+        let servers = &mut run.fleet.file.pools.get_mut(SPLIT_POOL)?.servers;
+        match servers.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, known)) => *known = group,
+            None => servers.push((name, group)),
+        }
     }
     let group = Group { name: new?, access, members, options: String::new() };
     run.fleet.file.add(&group);
@@ -67,7 +78,7 @@ pub(super) fn cancel(run: &mut Run) {
     let before = run.fleet.file.pools[SPLIT_POOL].servers.clone();
     let Some((old, group)) = write_servers(run) else { return };
     run.fleet.write_file();
-    let servers = |run: &Run| run.fleet.file.pools[SPLIT_POOL].servers.len();
+    let servers = |run: &Run| run.fleet.file.pools[SPLIT_POOL].servers.clone();
     let written = servers(run);
     let begun = run.command(&["apply", "fleet.toml", "--yes", "--no-wait"]);
     let lasts_ms = run.chance.within(0, 4_000);
@@ -75,7 +86,9 @@ pub(super) fn cancel(run: &mut Run) {
     let cancelled = run.command(&["maintenance", "cancel", &old]);
     run.say(format!("begun with {}, cancelled with {}", begun.code, cancelled.said()));
     // When the halves have parted for long, nothing is left to cancel. Some nodes may be behind.
-    let is_gone = || run.fleet.published(&group.name).is_none().then_some(());
+    // The name of a merged group still leads to the group that is split.
+    let has_parted = |node: &Node| published_by(node, &group.name).is_some_and(|at| group.place_of(at).is_some());
+    let is_gone = || (!run.fleet.nodes.iter().any(has_parted)).then_some(());
     let is_cancelled = cancelled.code == 0 && within(APPLIED, is_gone).is_some();
     if is_cancelled && servers(run) != written {
         // The lines of another split are made from these, and must stay in the file: both begin.
@@ -86,7 +99,7 @@ pub(super) fn cancel(run: &mut Run) {
         // Its lines go out of the file again; what other steps have written meanwhile stays.
         run.fleet.file.pools.entry(SPLIT_POOL.to_owned()).or_default().servers = before;
         run.fleet.file.groups.remove(&group.name);
-        let place = run.fleet.groups.iter().position(|one| one.name == old).unwrap_or(0);
+        let place = place_of(&run.fleet, &old).unwrap_or(0);
         for mut member in group.members {
             member.stop();
             run.todo.leaves(place, member.address);
