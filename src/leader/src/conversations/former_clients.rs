@@ -48,7 +48,9 @@ pub(super) async fn fetch_client_hosts(context: &dyn LeaderContext, login: Insta
 fn client_hosts(list: &[u8]) -> BTreeSet<IpAddr> {
     let clients = ClientLine::all(list).filter(|line| {
         let is_normal = line.field("flags").is_some_and(|flags| flags.contains('N'));
-        is_normal && line.field("name").is_none_or(str::is_empty)
+        // The connection that asks has no name either, and a node may share its host with a proxy.
+        let is_asking = line.field("cmd").is_some_and(|command| command.starts_with("client"));
+        is_normal && !is_asking && line.field("name").is_none_or(str::is_empty)
     });
     let places = clients.filter_map(|line| line.field("addr")?.parse::<SocketAddr>().ok());
     places.map(|place| place.ip().to_canonical()).collect()
@@ -61,7 +63,7 @@ mod tests {
     #[test]
     fn only_clients_without_a_name_may_be_proxies() {
         let list = b"id=1 addr=10.1.9.4:5 name= flags=N\nid=2 addr=10.1.9.5:5 name=cfgserver flags=N\n\
-                     id=3 addr=10.1.9.6:5 name= flags=S\n";
+                     id=3 addr=10.1.9.6:5 name= flags=S\nid=4 addr=10.1.9.7:5 name= flags=N cmd=client|list\n";
         let hosts: Vec<String> = client_hosts(list).iter().map(ToString::to_string).collect();
         assert_eq!(hosts, ["10.1.9.4"]);
     }
