@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use serde_json::Value as Json;
 
 use super::clients::look;
-use super::design::SPLIT_POOL;
+use super::design::{CONFIRMING_REPLICAS, SPLIT_POOL};
 use super::fleet::{Fleet, Group};
 use super::joined;
 use super::merges::Merge;
+use super::operator;
 use super::run::Run;
 use super::server::Server;
 use crate::moment::{last, ms};
@@ -90,6 +91,11 @@ fn prune_merged(run: &mut Run, complaint: &str) {
     let plan: Json =
         serde_json::from_str(&run.fleet.command(&["plan", "fleet.toml", "--json"]).output).unwrap_or_default();
     if let Some(unlisted) = plan["unlisted"].as_array().filter(|unlisted| !unlisted.is_empty()) {
+        // A group that protects its writes is not pruned before it has given that up.
+        for name in unlisted.iter().filter_map(|entry| entry.as_str()?.strip_prefix("group ")) {
+            let words = ["SENTINEL", "SET", name, CONFIRMING_REPLICAS, "0"];
+            run.fleet.nodes.iter().find_map(|node| operator::ask(node, &words));
+        }
         let done = run.fleet.apply(&["--prune", &unlisted.len().to_string()]);
         run.say(format!("{} is pruned: exit code {}", plan["unlisted"], done.code));
     }
