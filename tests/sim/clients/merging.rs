@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::operators::ADMIN;
 use crate::event::Event;
 use crate::fact::Fact;
+use crate::invariants::Scene;
 use crate::pool::{KEYS, POOL, owner};
 use crate::redis::Index;
 use crate::settings::Settings;
@@ -129,7 +130,19 @@ impl Simulation {
         if state.header().planned_work != PlannedWorkMode::On {
             return self.admin_wants("CFG CHANGES RESUME".to_owned());
         }
-        self.apply_layout(&state);
+        match self.proposed_discard() {
+            Some(command) => self.interrupt_reshaping(command),
+            None => self.apply_layout(&state),
+        }
+    }
+
+    /// The request for the command that `cfgserver maintenance` proposes for a new instance that has restarted with its old keys.
+    fn proposed_discard(&self) -> Option<String> {
+        let mut waits = self.planned_work()?.groups.into_iter().flat_map(|row| row.waits);
+        waits.find_map(|why| {
+            let (_, operands) = why.split_once("To discard them: cfgserver replica add --discard-data ")?;
+            Some(format!("CFG REPLICA ADD {operands} DISCARD-DATA"))
+        })
     }
 
     fn apply_layout(&mut self, state: &State) {

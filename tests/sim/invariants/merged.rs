@@ -131,7 +131,8 @@ impl Merged {
         };
         let rows = scene.planned_work().map(|status| status.splits).unwrap_or_default();
         let needs_operator = rows.iter().any(|row| {
-            let asks = row.waits.iter().any(|why| why.contains("--allow-old-data"));
+            let asks =
+                row.waits.iter().any(|why| why.contains("--allow-old-data") || why.contains("maintenance resume"));
             asks && (has_restarted(&row.from) || has_restarted(&row.group))
         });
         if needs_operator {

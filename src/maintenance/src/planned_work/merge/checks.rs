@@ -275,8 +275,9 @@ impl MergedGroups {
             return reasons;
         }
         let source = &self.source.name;
+        let aliases = self.pool.aliases_by_server();
         let is_deaf = |server: &&PoolServer| {
-            let followed = self.pool.announced_group(server).as_str().split_once('-');
+            let followed = aliases.get(&server.name).copied().unwrap_or(&server.group).as_str().split_once('-');
             server.group == *source && followed.is_none_or(|(_, name)| name != server.name.as_str())
         };
         if let Some(PoolServer { name, .. }) = self.pool.config.servers.iter().find(is_deaf) {

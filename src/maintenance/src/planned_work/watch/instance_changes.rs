@@ -276,6 +276,11 @@ impl PlannedWorkReconciler {
                 let change = MembersChange::Restarted { on, address, run_id };
                 self.commit_members(fleet, group.id, on, change);
             }
+            // Such an instance has restarted since the operator gave up its data, and cannot be flushed.
+            JoinProgress::Ineligible(why) if info.is_detached() && !info.loading => row.waits.push(format!(
+                "{address} {why}. To discard them: cfgserver replica add --discard-data {} {address}",
+                shell::operand(&group.name)
+            )),
             JoinProgress::Ineligible(why) => row.waits.push(format!("{address} {why}")),
             JoinProgress::Syncing { from, .. } if broken >= BROKEN_COPIES_MAX => {
                 let why = format!(
