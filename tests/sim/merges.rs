@@ -15,7 +15,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     command: "scripts/sim --merges",
     // They reach goals that the first seeds miss. In 152, a replica of the source restarts before it is detached; in 32, its primary.
     // In 105, an emptied instance restarts when a split is about to use it again.
-    regression_seeds: &[21, 31, 32, 105, 152],
+    regression_seeds: &[21, 29, 31, 32, 105, 152],
     seeds: 16,
     goals,
     rare_goals: &[],

@@ -138,7 +138,7 @@ impl Simulation {
 
     /// The request for the command that `cfgserver maintenance` proposes for a new instance that has restarted with its old keys.
     fn proposed_discard(&self) -> Option<String> {
-        let mut waits = self.planned_work()?.groups.into_iter().flat_map(|row| row.waits);
+        let mut waits = self.stage().planned_work()?.groups.into_iter().flat_map(|row| row.waits);
         waits.find_map(|why| {
             let (_, operands) = why.split_once("To discard them: cfgserver replica add --discard-data ")?;
             Some(format!("CFG REPLICA ADD {operands} DISCARD-DATA"))
