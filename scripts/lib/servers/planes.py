@@ -133,7 +133,7 @@ class Cfgserver(Plane):
     """cfgserver. One node gets each command and replicates it."""
 
     name = "cfgserver"
-    binary = None
+    binary: str | None = None
 
     def start_node(self, node):
         members, options = [(host, port) for port, host in self.hosts.items()], self.options(node)
