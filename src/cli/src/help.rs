@@ -29,7 +29,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
         ],
     ),
     ("Setup commands", &["init", "import", "export", "plan", "apply", "check-config"]),
-    ("Fleet commands", &["balance", "redis-config", "split", "forget-proxy", "redis-cluster", "region", "joined"]),
+    (
+        "Fleet commands",
+        &["balance", "redis-config", "split", "merge", "forget-proxy", "redis-cluster", "region", "joined"],
+    ),
     ("Services and tools", &["serve", "run", "agent", "keeper", "call", "fake-fleet", "completions", "man", "help"]),
     ("Backup and recovery commands", &["backup", "restore", "recover", "release", "reset-password"]),
 ];

@@ -210,7 +210,7 @@ fn an_applied_file_leaves_nothing_to_do_and_the_next_one_its_difference() {
 #[test]
 fn a_change_that_moves_keys_needs_the_name_of_its_pool() {
     let mut cluster = Cluster::new();
-    cluster.apply(FLEET);
+    cluster.apply(&format!("{FLEET}[groups.other]\ninstances = [\"10.1.0.1:6409\"]"));
     let more = FLEET.replace(
         "  { name = \"server002\"",
         "  { name = \"server003\", instances = [\"10.1.0.1:6403\"] },\n  { name = \"server002\"",
@@ -230,9 +230,10 @@ fn a_change_that_moves_keys_needs_the_name_of_its_pool() {
         ),
         ("[pools.sigma]", "[pools.sigma]\nhash-tag = \"{}\"", "changing the hash tag in pool sigma"),
         ("6402\"] }", "6402\"], weight = 3 }", "changing the weight of server server002"),
+        // A group of the same pool would make this a merge.
         (
-            "server002\", instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"]",
-            "server002\", group = \"sigma-server001\"",
+            "instances = [\"10.1.0.1:6402\", \"10.2.0.1:6402\"] },\n]",
+            "group = \"other\" },\n]\n[groups.other]\ninstances = [\"10.1.0.1:6409\"]",
             "changing the group of server server002",
         ),
     ] {

@@ -46,13 +46,16 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     }
     // It is sent where EXEC is refused.
     needed.remove("+discard");
-    // Optional: the manual lists what passwords, migrations, splits and keepers need on their own pages.
+    // Optional: the manual lists what passwords, migrations, splits, merges and keepers need on their own pages.
     // Without the two for times to live, it is not known which lost keys had expired.
     // Groups do not need +cluster.
     for option in
         ["+acl|save", "+acl|setuser", "+cluster", "+hpttl", "+pttl", "+replconf", "+scan", "+select", "+unlink"]
     {
         needed.remove(option);
+    }
+    for for_merges in ["+client|id", "+client|tracking", "+dump", "+function", "+memory", "+restore", "+subscribe"] {
+        needed.remove(for_merges);
     }
     let documented: BTreeSet<String> = manual().split(' ').map(str::to_owned).collect();
     assert_eq!(needed, documented);
