@@ -14,8 +14,8 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "merges",
     command: "scripts/sim --merges",
     // They reach goals that the first seeds miss. In 152, a replica of the source restarts before it is detached; in 32, its primary.
-    // In 105, an emptied instance restarts when a split is about to use it again.
-    regression_seeds: &[21, 29, 31, 32, 105, 152],
+    // In 105, an emptied instance restarts when a split is about to use it again. In 294, a split's former primary misses its detachment.
+    regression_seeds: &[21, 29, 31, 32, 105, 152, 294],
     seeds: 16,
     goals,
     rare_goals: &[],

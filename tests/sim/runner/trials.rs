@@ -46,6 +46,12 @@ const FAILING_CONFIRMED_WRITES_SEEDS: [(u64, &str); 2] = [
     (1_019, "is held"),
 ];
 
+/// The same for the simulator of merges.
+const FAILING_MERGE_SEEDS: [(u64, &str); 1] = [
+    // A split is cancelled and applied again while its new instances are still leaving. They leave, and the split waits for them.
+    (378, "is not an instance of shard-1"),
+];
+
 /// The same for the simulator of joined pools.
 const FAILING_JOINED_SEEDS: [(u64, &str); 2] = [
     // A region goes back to an older snapshot twice before a relay has run, and gets an increment back that it still has.
@@ -76,6 +82,7 @@ pub(crate) fn all() -> Vec<Trial> {
             "groups" => &FAILING_SEEDS,
             "workloads" => &FAILING_WORKLOAD_SEEDS,
             "confirmed_writes" => &FAILING_CONFIRMED_WRITES_SEEDS,
+            "merges" => &FAILING_MERGE_SEEDS,
             "joined" => &FAILING_JOINED_SEEDS,
             "full" => &FAILING_FULL_SEEDS,
             _ => &[],

@@ -148,7 +148,9 @@ pub(super) fn must_detach(
         let is_soon = began(state, info) <= membership.since.0 + RESTARTED_MS;
         return (is_soon || group.shares_history_with(info)) && is_restarted(state, group, membership.since, info);
     }
-    membership.held.is_some() && same_process && follows_group && !info.primary_link_up
+    // The order that detaches a former primary may have been lost, and only a detached one is known to have the group's keys.
+    let was_missed = is_former && info.has_stepped_down();
+    same_process && (was_missed || membership.held.is_some() && follows_group && !info.primary_link_up)
 }
 
 /// Whether a master at a former primary's address is that instance, restarted without what `CONFIG
