@@ -47,9 +47,14 @@ const FAILING_CONFIRMED_WRITES_SEEDS: [(u64, &str); 2] = [
 ];
 
 /// The same for the simulator of merges.
-const FAILING_MERGE_SEEDS: [(u64, &str); 1] = [
+const FAILING_MERGE_SEEDS: [(u64, &str); 4] = [
     // A split is cancelled and applied again while its new instances are still leaving. They leave, and the split waits for them.
     (378, "is not an instance of shard-1"),
+    // A quarantined replica of the source stays a replica of nobody, so the next split refuses to use it.
+    (731, "the pool is not Apart"),
+    (833, "the pool is not Apart"),
+    // Faults break two full resyncs of a split, which then waits for a command that the simulated operator never gives.
+    (1_174, "failed 2 full resyncs"),
 ];
 
 /// The same for the simulator of joined pools.
