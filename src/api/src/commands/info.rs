@@ -216,7 +216,7 @@ fn sentinel(text: &mut InfoText, session: &Session, view: &View<'_>) {
             }
             group
         };
-        let groups = Vec::from_iter(view.state.listed_groups().map(announced));
+        let groups: Vec<_> = view.state.listed_groups().map(announced).collect();
         let groups = groups.iter().map(|group| (group.as_ref(), seen(group)));
         let nodes = view.other_nodes().count() + 1;
         Arc::new(GroupLines::new(groups, nodes, layout, view.naming(listener_mode)))

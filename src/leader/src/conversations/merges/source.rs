@@ -76,7 +76,8 @@ pub(super) struct Source<'a> {
 impl<'a> Source<'a> {
     pub(super) async fn track(job: &'a MergeJob<'a>) -> Result<Self, String> {
         let open = || KeyConnection::open(job.context, job.term, &job.groups.source);
-        let (keys, mut feed) = (open().await?, open().await?);
+        let keys = open().await?;
+        let mut feed = open().await?;
         let id = feed.client_id().await?.to_string();
         let tracking =
             [request(["CLIENT", "TRACKING", "ON", "REDIRECT", &id, "BCAST"]), request(["SUBSCRIBE", INVALIDATIONS])];

@@ -120,7 +120,8 @@ impl MergedGroups {
     }
 
     fn classify(&self, key: &[u8]) -> MergeKey {
-        let (source, target) = (&self.source.name, &self.target.name);
+        let source = &self.source.name;
+        let target = &self.target.name;
         match self.pool.config.owner_of(key, self.chars) {
             // Each group of a pool that was once joined has its own such keys.
             _ if is_relay_key(key) => MergeKey::Stays,
@@ -194,7 +195,8 @@ impl MergedGroups {
 
     /// Returns why an instance of the target has no room for `more` bytes.
     pub fn memory_blocker(address: Address, info: &InstanceInfo, more: u64) -> Option<String> {
-        let (limit, needed) = (info.memory.limit, data_bytes(info) + more);
+        let limit = info.memory.limit;
+        let needed = data_bytes(info) + more;
         (limit > 0 && needed > limit / 100 * FULL_PERCENT).then(|| {
             format!(
                 "{address} would hold {}, which is more than {FULL_PERCENT} % of its maxmemory of {}: raise that first",
