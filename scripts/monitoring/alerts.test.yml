@@ -97,6 +97,15 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 4m
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="RedisPrimariesPaused", alertstate="firing", instance="2", job="a", kind="primary-paused", severity="critical"}'}]
+  - name: a group that is nearly full raises one alert
+    interval: 15s
+    input_series:
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x60"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="nearly-full"}', values: "1x60"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate=~"pending|firing"}
+        eval_time: 4m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="RedisGroupsNearlyFull", alertstate="firing", job="a", kind="nearly-full", severity="warning"}'}]
   - name: a pool with more requests than it should have raises one alert
     interval: 15s
     input_series:

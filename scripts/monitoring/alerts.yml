@@ -103,6 +103,15 @@ groups:
           description: *names
           page: *page
           runbook_url: *runbook
+      - alert: RedisGroupsNearlyFull
+        expr: max_over_time(job_kind:cfgserver_problems{kind="nearly-full"}[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: groups that cannot evict keys and are near their maxmemory: {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       # Only the node that pauses knows of it, and that one is not the leader.
       - alert: RedisPrimariesPaused
         expr: cfgserver_paused_primaries > 0
@@ -244,7 +253,7 @@ groups:
           runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|primary-paused|primary-silent|primary-loading|writes-to-replica|refuses-nodes|refuses-writes|one-copy|confirming-replicas|node-down|leader-stuck|quorum-too-high|protection-differs|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|primary-paused|primary-silent|primary-loading|writes-to-replica|refuses-nodes|refuses-writes|nearly-full|one-copy|confirming-replicas|node-down|leader-stuck|quorum-too-high|protection-differs|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-unrouted|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

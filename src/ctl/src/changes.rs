@@ -14,7 +14,7 @@ mod run;
 
 pub use drain::{drain, undrain};
 pub use failover::{FAILOVER_HELP, FailoverOptions, SWITCHOVER_HELP, failover, switchover};
-pub(crate) use host_names::{is_own, resolve_host};
+pub(crate) use host_names::{addresses_of, is_own, resolve_host};
 pub use joined::{JOINED_HELP, JoinedOptions, joined};
 pub(super) use joined::{joined_table, wait_until_joined};
 pub use options::{

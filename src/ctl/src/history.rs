@@ -1,22 +1,28 @@
-//! `cfgserver history`: the audit log of who changed what, when and why, and how long each switch
-//! took.
+//! `cfgserver history`: the audit log of who changed what, when and why, and the timing, cause and lost writes
+//! of each switch.
 //!
 //! The node formats the lines; this module only prints them.
 
 use anyhow::bail;
-use cfgserver_client::ask::{EXIT_OK, block_on};
+use cfgserver_client::ask::{EXIT_OK, NodeResult, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
-use cfgserver_model::Revision;
+use cfgserver_io::clock::Clock;
 use cfgserver_model::resp::Reply;
+use cfgserver_model::{DurationMs, Revision, Timestamp, parse_duration};
+use cfgserver_state::History;
+use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::Args;
 
+use crate::changes::addresses_of;
 use crate::status::say_wrapped;
 
 pub const HELP: &str = "\
 Examples:
   cfgserver history                       # recent changes, newest last
   cfgserver history orders-17             # changes to a group, pool or user
+  cfgserver history 10.0.0.1 --since 12h  # what happened on a host last night
+  cfgserver history --since '2026-03-14 02:00' --until '2026-03-14 03:00'
   cfgserver history node-3                # changes to a node
   cfgserver history cluster               # changes to zones and cluster-wide settings
   cfgserver history --before 48211        # older changes
@@ -25,12 +31,18 @@ Exit codes: 0 printed, 1 refused or no node responded, 64 invalid command line."
 
 #[derive(Debug, Args)]
 pub struct HistoryOptions {
-    /// Only changes to this group, pool, user or node, or to `defaults` or `cluster`
+    /// Only changes to this group, pool, user, node, host or instance, or to `defaults` or `cluster`
     #[arg(value_name = "OBJECT")]
     object: Option<String>,
-    /// Number of changes to show [default: 20]
+    /// Number of changes to show [default: 20, or with --since up to 10000]
     #[arg(long, value_name = "N")]
     count: Option<u64>,
+    /// Only changes from this time on: a date and time in UTC, such as '2026-03-14 02:00', or an age, such as 12h
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    since: Option<Moment>,
+    /// Only changes up to this time, in the same form
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    until: Option<Moment>,
     /// Only changes before this revision
     #[arg(long, value_name = "REVISION")]
     before: Option<Revision>,
@@ -42,11 +54,31 @@ pub struct HistoryOptions {
     json: bool,
 }
 
+/// A time that an operator has given.
+#[derive(Clone, Copy, Debug)]
+enum Moment {
+    At(Timestamp),
+    Ago(DurationMs),
+}
+
+impl Moment {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let moment = Timestamp::parse(text).map(Self::At).or_else(|| parse_duration(text).map(Self::Ago));
+        moment.ok_or("expected a date and time in UTC, such as '2026-03-14 02:00', or an age, such as 12h")
+    }
+
+    fn unix_ms(self, now: Timestamp) -> u64 {
+        match self {
+            Self::At(time) => time.0,
+            Self::Ago(ms) => now.0.saturating_sub(ms),
+        }
+    }
+}
+
 /// Runs `cfgserver history`: queries a node and prints its reply. Returns the exit code.
 pub fn run(options: &HistoryOptions, nodes: &ClusterClient) -> anyhow::Result<u8> {
-    let words = request(options);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match block_on(nodes.query(&words))? {
+    let words = option_words(options, Clock::start().wall())?;
+    match block_on(query(nodes, options.object.as_deref(), &words))? {
         Ok(reply) => {
             let print = if options.json { say_sanitized } else { say_wrapped };
             print(&text(&reply)?);
@@ -56,17 +88,47 @@ pub fn run(options: &HistoryOptions, nodes: &ClusterClient) -> anyhow::Result<u8
     }
 }
 
-fn request(options: &HistoryOptions) -> Vec<String> {
-    let mut words = vec!["CFG".to_owned(), "HISTORY".to_owned()];
-    words.extend(options.object.clone());
-    for (option, value) in [("COUNT", options.count), ("BEFORE", options.before)] {
+/// Queries the history. A name that no object has may be a host name, and the history knows hosts by their addresses.
+async fn query(nodes: &ClusterClient, object: Option<&str>, options: &[String]) -> anyhow::Result<NodeResult<Reply>> {
+    let reply = nodes.query(&request(object, options)).await?;
+    let (Some(name), Err(refusal)) = (object, &reply) else {
+        return Ok(reply);
+    };
+    if ErrorReplyKind::of(refusal) != ErrorReplyKind::NoSuchName {
+        return Ok(reply);
+    }
+    match addresses_of(nodes, name).await.as_deref() {
+        Ok([address]) => nodes.query(&request(Some(address), options)).await,
+        Ok([]) | Err(_) => Ok(reply),
+        Ok(several) => bail!("{name} has several addresses, so give one of them: {}", several.join(", ")),
+    }
+}
+
+fn request<'a>(object: Option<&'a str>, options: &'a [String]) -> Vec<&'a str> {
+    ["CFG", "HISTORY"].into_iter().chain(object).chain(options.iter().map(String::as_str)).collect()
+}
+
+fn option_words(options: &HistoryOptions, now: Timestamp) -> anyhow::Result<Vec<String>> {
+    let since = options.since.map(|since| since.unix_ms(now));
+    // Times are printed in whole seconds, so all of the last second is included.
+    let until = options.until.map(|until| until.unix_ms(now) + 999);
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        bail!("--since is later than --until");
+    }
+    let count = options.count.or(since.map(|_| History::RECORDS_MAX as u64));
+    let mut words = Vec::new();
+    for (option, value) in [("COUNT", count), ("BEFORE", options.before), ("SINCE", since), ("UNTIL", until)] {
         if let Some(value) = value {
             words.extend([option.to_owned(), value.to_string()]);
         }
     }
-    words.extend(options.full.then(|| "FULL".to_owned()));
-    words.extend(options.json.then(|| "JSON".to_owned()));
-    words
+    if options.full {
+        words.push("FULL".to_owned());
+    }
+    if options.json {
+        words.push("JSON".to_owned());
+    }
+    Ok(words)
 }
 
 fn text(reply: &Reply) -> anyhow::Result<String> {

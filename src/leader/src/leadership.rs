@@ -17,6 +17,7 @@ mod engine;
 mod order_connections;
 mod others;
 mod reads;
+mod reasons;
 mod requests;
 mod reset;
 mod term_votes;

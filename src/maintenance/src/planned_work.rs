@@ -11,6 +11,7 @@
 //! `cfgserver_failover::planner` moves the primaries, and `cfgserver_leader::leadership` schedules the polls.
 
 mod balance;
+mod cause;
 mod check;
 mod document;
 mod goals;
@@ -29,6 +30,7 @@ mod waits;
 mod watch;
 
 pub use balance::{BalancePlan, BalanceRow, check_balance, spread_shards};
+pub use cause::{SPLIT_CAUSE, cause_of_move};
 pub use check::check_drain;
 use document::drain_rows;
 pub use document::{DrainPhase, DrainRow, FailbackRow, PlannedRow, PlannedStatus, STUCK_AFTER_MS, pause_notice};

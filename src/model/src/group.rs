@@ -26,8 +26,8 @@ use crate::{
     Address, AnnounceMode, Cutoff, DesiredPrimary, Durability, DurabilityCheck, DurationMs, Endpoint, Epoch,
     GroupConfig, GroupId, GroupMembers, GroupName, GroupOverrides, HostName, InstanceFiles, InstanceInfo,
     InstanceNotes, InstanceSetups, Lineage, LostWrites, NamedReplica, NoticedLines, Quarantine, QuarantineKind,
-    ReadOverride, ReplicaLine, ReplicationPosition, RequestedBy, Revision, Role, RunId, Switch, Timestamp, VoteKey,
-    is_default,
+    ReadOverride, ReplicaLine, ReplicationPosition, RequestedBy, Revision, Role, RunId, Switch, SwitchReason,
+    Timestamp, VoteKey, is_default,
 };
 
 /// The replicated state of one monitored primary and its replicas (a Sentinel "master").
@@ -271,6 +271,9 @@ pub struct Failover {
     /// The operator who requested the failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: RequestedBy,
+    /// The reason, which the history gets when the failover ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<Arc<SwitchReason>>,
     /// A second replica to promote, when a coordinated failover splits one group into two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin: Option<SplitCandidate>,

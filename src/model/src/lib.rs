@@ -86,7 +86,7 @@ pub use history::lost_writes::{
     WriteLoss, may_be_idle,
 };
 pub use history::stream::StreamHistory;
-pub use history::switch::Switch;
+pub use history::switch::{Switch, SwitchReason};
 pub use history::timeline::{Relation, ReplicationPosition, Timelines, has_writes_between};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, GroupNameError, MyId, NodeId, Revision, RunId, Term};
 pub use instance::cached_info::{CachedInfo, InfoLayouts};

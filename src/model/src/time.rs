@@ -24,6 +24,15 @@ impl Timestamp {
         let text = humantime::format_rfc3339_seconds(time).to_string();
         (text[..10].to_owned(), text[11..19].to_owned())
     }
+
+    /// Parses a time in UTC as the program prints it, or in RFC 3339. The seconds, or the whole time of day, may be left out.
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.trim().trim_end_matches("UTC").trim_end_matches('Z').trim_end();
+        let mut completions = ["", ":00", " 00:00:00"].into_iter();
+        let time = completions.find_map(|rest| humantime::parse_rfc3339_weak(&format!("{text}{rest}")).ok())?;
+        let ms = time.duration_since(UNIX_EPOCH).ok()?.as_millis();
+        u64::try_from(ms).ok().map(Self)
+    }
 }
 
 /// One moment, read from both the wall clock and cluster time.
@@ -94,6 +103,23 @@ mod tests {
             (u64::MAX, "9999-12-31", "23:59:59"),
         ] {
             assert_eq!(Timestamp(ms).date_and_time(), (date.to_owned(), time.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_time_may_be_shortened_but_not_be_in_another_zone() {
+        let printed = |text| Timestamp::parse(text).map(|at| at.date_and_time()).map(|(date, time)| date + " " + &time);
+        for (text, expected) in [
+            ("2026-03-14 02:14:07", "2026-03-14 02:14:07"),
+            ("2026-03-14 02:14:07 UTC", "2026-03-14 02:14:07"),
+            ("2026-03-14T02:14:07.250Z", "2026-03-14 02:14:07"),
+            ("2026-03-14T02:14Z", "2026-03-14 02:14:00"),
+            ("2026-03-14", "2026-03-14 00:00:00"),
+        ] {
+            assert_eq!(printed(text).as_deref(), Some(expected), "{text}");
+        }
+        for text in ["", "02:14", "2026-02-30", "2026-03-14T02:14:07+02:00", "yesterday"] {
+            assert_eq!(printed(text), None, "{text}");
         }
     }
 

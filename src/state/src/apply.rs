@@ -89,7 +89,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
             failover::outage(change.idle_group(*group, *on)?, change, outage, replicas);
         }
         Command::OutageOver { group, on } => failover::outage_over(change.idle_group(*group, *on)?, change),
-        Command::OpenFailover { group, on, kind, votes, silent_ms, candidate, run_id, check, gap_ms, cutoffs } => {
+        Command::OpenFailover { group, on, kind, votes, silent_ms, candidate, run_id, check, gap_ms, cutoffs, why } => {
             let opening = failover::FailoverOpening {
                 kind: *kind,
                 check: *check,
@@ -99,10 +99,11 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
                 candidate: *candidate,
                 run_id,
                 twin: None,
+                why: why.clone(),
             };
             failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
-        Command::OpenSplit { group, on, candidate, run_id, twin } => {
+        Command::OpenSplit { group, on, candidate, run_id, twin, why } => {
             let opening = failover::FailoverOpening {
                 kind: FailoverKind::Coordinated,
                 check: DurabilityCheck::default(),
@@ -112,6 +113,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
                 candidate: *candidate,
                 run_id,
                 twin: Some(twin),
+                why: why.clone(),
             };
             failover::open(change.idle_group(*group, *on)?, change, &opening)?;
         }
@@ -133,7 +135,7 @@ fn run(change: &mut ApplyContext<'_>, command: &Command) -> Result<CommandOutcom
         Command::EndFailover { group, on, epoch, timed_out } => {
             failover::end(change.in_failover(*group, *on, *epoch)?, change, *timed_out)?
         }
-        Command::Adopt { group, on, primary, proof } => {
+        Command::Adopt { group, on, primary, proof, .. } => {
             failover::adopt(change.idle_group(*group, *on)?, change, *primary, proof)?
         }
         Command::Repaired { group, on, member, was_primary } => {

@@ -10,7 +10,7 @@ use cfgserver_model::{
     Address, ClockReading, ClusterId, Cutoff, Durability, DurabilityCheck, DurationMs, Epoch, FailoverAbortReason,
     FailoverKind, Fork, GroupId, GroupName, HostName, InitialDefaults, InstanceInfo, InstanceNotes, Lineage,
     LostWrites, Member, Node, NodeId, NoticedLines, OrderAuthority, ReadOverride, ReconfStep, RedisClusterName,
-    RequestedBy, Revision, RunId, Setting, SplitCandidate, Timestamp, is_default, settings,
+    RequestedBy, Revision, RunId, Setting, SplitCandidate, SwitchReason, Timestamp, is_default, settings,
 };
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ impl Entry {
 /// | 11 | `busy-down-after-milliseconds`, `config-rewrite`, [`Command::Rewritten`], [`Command::Supervised`] |
 /// | 12 | [`Member::missed`], [`Member::cutoff`], `partition-pause`, [`SharedSetting::Close`], [`SharedSetting::TrustLocal`], `migrate-atomically`, losses of slots |
 /// | 12 | [`Command::SetCredentials`], [`Command::NoteInstances`], [`Command::NoticeLines`] |
-/// | 12 | [`Drain::until_undrain`](cfgserver_model::Drain::until_undrain) |
+/// | 12 | [`Drain::until_undrain`](cfgserver_model::Drain::until_undrain), [`SwitchReason`] |
 pub const LEVEL: u32 = 12;
 /// Feature level of the oldest release that may share a cluster with this one. The leader raises a lower level to this one
 /// before it commits any other change.
@@ -104,6 +104,8 @@ pub const BASE_LEVEL: u32 = 11;
 pub const CLOSING_LEVEL: u32 = 12;
 /// Feature level from which nodes record what a member that is out of sync has missed, and what it may return with.
 pub const CUTOFFS_LEVEL: u32 = 12;
+/// Feature level from which nodes record the reason for each switch.
+pub(crate) const REASONS_LEVEL: u32 = 12;
 /// Feature level from which groups inherit the defaults that their cluster was bootstrapped with.
 pub const INITIAL_DEFAULTS_LEVEL: u32 = 10;
 /// Feature level from which nodes record the replication id that each promotion begins.
@@ -211,6 +213,9 @@ pub enum Command {
         /// The cutoffs that members get with the switch.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         cutoffs: BTreeMap<Address, Cutoff>,
+        /// The reason, for the history. Older nodes drop this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        why: Option<Arc<SwitchReason>>,
     },
     /// Second commit of a failover: the candidate was observed as master, with the committed run
     /// id.
@@ -232,6 +237,9 @@ pub enum Command {
         run_id: RunId,
         /// The replica that becomes the primary of the new group.
         twin: SplitCandidate,
+        /// The reason, for the history. Older nodes drop this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        why: Option<Arc<SwitchReason>>,
     },
     /// Second commit of a split: both candidates were observed as masters, with the committed run
     /// ids.
@@ -287,6 +295,9 @@ pub enum Command {
         /// The instance that is master now.
         primary: Address,
         proof: SwitchProof,
+        /// The reason, for the history. Older nodes drop this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        why: Option<Arc<SwitchReason>>,
     },
     /// Reports that a member was ordered to replicate from the primary, so that every node
     /// publishes the event.

@@ -1,13 +1,14 @@
 //! Applies the stages of a failover. Only this module changes a group's primary address.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::pools::Split;
 use cfgserver_model::{
     AbortedFailover, Address, Cutoff, DurabilityCheck, DurationMs, EventKind, Failover, FailoverAbortReason,
     FailoverKind, FailoverStage, Group, HostName, Outage, ReconfStep, RunId, SplitCandidate, StaleReason, Switch,
-    UnmanagedReason,
+    SwitchReason, UnmanagedReason,
 };
 
 use crate::apply::{ApplyContext, primary_of, replica_of};
@@ -15,8 +16,8 @@ use crate::command::PROMOTED_IDS_LEVEL;
 use crate::groups::STALE_DATA_LEVEL;
 use crate::halves::HALVES_LEVEL;
 use crate::{
-    EVIDENCE_LEVEL, FORKS_LEVEL, IneligibleReason, ReconfProgress, Regions, Rejection, SwitchProof, bridges,
-    durability, planned, splits,
+    EVIDENCE_LEVEL, FORKS_LEVEL, IneligibleReason, REASONS_LEVEL, ReconfProgress, Regions, Rejection, SwitchProof,
+    bridges, durability, planned, splits,
 };
 
 /// A group and its open failover.
@@ -78,6 +79,7 @@ pub(super) struct FailoverOpening<'a> {
     pub(super) check: DurabilityCheck,
     pub(super) gap_ms: Option<DurationMs>,
     pub(super) cutoffs: BTreeMap<Address, Cutoff>,
+    pub(super) why: Option<Arc<SwitchReason>>,
 }
 
 pub(super) fn open(
@@ -111,7 +113,9 @@ pub(super) fn open(
     }
     group.epoch += 1;
     let candidate = opening.candidate;
+    let why = if change.level() >= REASONS_LEVEL { opening.why.clone() } else { None };
     group.failover = Some(Failover {
+        why,
         by: change.author().filter(|_| opening.kind != FailoverKind::Exited),
         epoch: group.epoch,
         kind: opening.kind,

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::pools::{Pool, Split, SplitStage};
-use cfgserver_model::{Address, DurabilityCheck, FailoverKind, Group, GroupName, Lineage, Member, Membership};
+use cfgserver_model::{
+    Address, DurabilityCheck, FailoverKind, Group, GroupName, Lineage, Member, Membership, SwitchReason,
+};
 
 use crate::apply::ApplyContext;
 use crate::{Rejection, State, failover};
@@ -144,6 +146,10 @@ pub(super) fn take_back(
         candidate: address,
         run_id,
         twin: None,
+        why: Some(Arc::new(SwitchReason {
+            case: None,
+            cause: "a request to return a half to its data from before the split".into(),
+        })),
     };
     failover::open(change.idle_group(group.id, change.revision)?, change, &opening)
 }

@@ -12,10 +12,11 @@ mod stored_text;
 mod switches;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use cfgserver_model::{DAY_MS, DurationMs, Event, GroupName, Revision, Timestamp};
+use cfgserver_model::{DAY_MS, DurationMs, Event, GroupName, RequestedBy, Revision, Timestamp};
 use imbl::OrdMap;
 pub use record::{ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SwitchKind, SwitchRecord};
 pub use stored_text::{ChangeKind, TimedValue};
@@ -89,6 +90,12 @@ impl History {
         let mut records = self.changes.records.iter().rev();
         let (revision, record) = records.find(|(_, record)| sets(record))?;
         Some((*revision, record))
+    }
+
+    /// Returns who last started, changed or ended a drain of this host.
+    pub fn last_drain_by(&self, host: IpAddr) -> RequestedBy {
+        let (_, record) = self.latest(ObjectKind::Cluster, ObjectKind::CLUSTER, &changes::drain_option(host))?;
+        record.by.clone()
     }
 
     /// Whether an object was changed after `revision`, or may have been: records of large changes
@@ -197,7 +204,7 @@ pub(super) fn record(before: &State, state: &mut State, events: &[Event], entry:
         state.history_mut().put(switched_at, record);
         touched.history.insert(switched_at);
     }
-    let found = match switches::detect(before, state, touched) {
+    let found = match switches::detect(before, state, touched, &entry.command) {
         Some((switched, operator)) => Some((HistoryEvent::Switched(switched), operator.or_else(|| by.clone()))),
         None => {
             changes::collect(before, state, touched, events).map(|changed| (HistoryEvent::Changed(changed), by.clone()))

@@ -73,7 +73,7 @@ pub use command::{
     BASE_LEVEL, CLOSING_LEVEL, CUTOFFS_LEVEL, Command, Entry, INITIAL_DEFAULTS_LEVEL, IneligibleReason, LEVEL,
     ReconfProgress, ReplicatedMember, ResetGroup, SwitchProof,
 };
-use command::{CLOCK_SKEW_MS_MAX, EVIDENCE_LEVEL, FILES_LEVEL, FORKS_LEVEL, HISTORIES_LEVEL};
+use command::{CLOCK_SKEW_MS_MAX, EVIDENCE_LEVEL, FILES_LEVEL, FORKS_LEVEL, HISTORIES_LEVEL, REASONS_LEVEL};
 pub use credentials::{CREDENTIALS_LEVEL, CredentialsUpdate, CredentialsUpdates};
 pub use diff::catch_up_events;
 use fleet::BEGUN_SPLITS_LEVEL;

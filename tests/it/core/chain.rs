@@ -163,6 +163,7 @@ impl TrustingClient {
             on: group.version,
             primary: address(number, to),
             proof: SwitchProof { run_id, lineage: None, fork: None },
+            why: None,
         });
     }
 

@@ -2,6 +2,7 @@
 
 mod by_command;
 mod drained;
+mod morning_after;
 mod moved;
 mod stranded;
 mod upgraded;

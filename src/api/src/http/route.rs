@@ -70,8 +70,8 @@ impl NodePage {
 /v1/pools/POOL        the groups of a pool
 /v1/map               the location of every instance, and moves in progress; ?since=PICTURE
 /v1/load              requests, clients and memory over the last hour; ?group=, ?pool=, ?host=, ?zone=, ?region=
-/v1/history           changes and failovers; ?count=N, ?before=REVISION, ?after=REVISION, ?since=MS
-/v1/history/OBJECT    the history of one group, pool, user or node
+/v1/history           changes and failovers; ?count=N, ?before=REVISION, ?after=REVISION, ?since=MS, ?until=MS
+/v1/history/OBJECT    the history of one group, pool, user, node, host or instance
 /v1/changes           pending maintenance operations
 /v1/changes/GROUP     pending maintenance operations of one group
 /v1/drain/HOST        whether a host can be rebooted: what would move, and any blockers
@@ -196,12 +196,14 @@ fn request(words: &[&[u8]]) -> Request {
     Request(words.iter().map(|word| Bytes::copy_from_slice(word)).collect())
 }
 
-/// Converts `count=N`, `before=REVISION`, `after=REVISION` and `since=MS` to CFG HISTORY options.
+/// Converts `count=N`, `before=REVISION`, `after=REVISION`, `since=MS` and `until=MS` to CFG HISTORY options.
 fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
     let mut options: Vec<&[u8]> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
-            Some((name @ ("count" | "before" | "after" | "since"), value)) if value.parse::<u64>().is_ok() => {
+            Some((name @ ("count" | "before" | "after" | "since" | "until"), value))
+                if value.parse::<u64>().is_ok() =>
+            {
                 options.extend([name.as_bytes(), value.as_bytes()]);
             }
             Some(("object", _)) => {}

@@ -368,6 +368,8 @@ pub struct HostRow {
     /// The memory of the instances that are up.
     #[serde(flatten)]
     pub memory: MemoryUse,
+    /// The releases of Redis or Valkey that those instances run.
+    pub releases: Vec<String>,
 }
 
 /// Number of rows truncated from each list of a fleet status.

@@ -1,10 +1,12 @@
 //! Per-host aggregates: instance counts, memory usage, and whether the primaries of a failed host
 //! were replaced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, DurationMs, Group, Instant, MemorySizes, RedisClusterSnapshot, Sighting, Verdict};
+use cfgserver_model::{
+    Address, DurationMs, Group, InstanceInfo, Instant, MemorySizes, RedisClusterSnapshot, Sighting, Verdict,
+};
 
 use super::down::DownCause;
 use super::{MemoryUse, StatusInput, down_since};
@@ -54,7 +56,10 @@ impl HostContributions {
             let is_primary = picture.is_primary(id);
             let mut part = Host { instances: 1, ..Host::default() };
             match (node.info(), node.down_ms()) {
-                (Some(info), _) => part.add_running(is_primary, Some(info.memory)),
+                (Some(info), _) => {
+                    part.add_running(is_primary, Some(info.memory));
+                    part.add_release(info);
+                }
                 (None, Some(ms)) => {
                     (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
                     let led = node.last.as_ref().is_some_and(|last| !last.view.own.slots.is_empty());
@@ -107,6 +112,8 @@ pub(super) struct Host {
     pub(super) replaced_ms: DurationMs,
     /// Primaries that are down and have not been replaced.
     pub(super) lost: u64,
+    /// The releases of the instances that are up.
+    pub(super) releases: BTreeSet<String>,
     used: u64,
     allowed: u64,
     has_unlimited: bool,
@@ -146,6 +153,7 @@ impl Host {
         self.replaced += other.replaced;
         self.replaced_ms = self.replaced_ms.max(other.replaced_ms);
         self.lost += other.lost;
+        self.releases.extend(other.releases.iter().cloned());
         self.used += other.used;
         self.allowed += other.allowed;
         self.shows_life |= other.shows_life;
@@ -173,7 +181,17 @@ impl Host {
             return part;
         };
         part.add_running(is_primary, sighting.last_info.as_ref().map(|info| info.memory));
+        if let Some(info) = &sighting.last_info {
+            part.add_release(info);
+        }
         part
+    }
+
+    fn add_release(&mut self, info: &InstanceInfo) {
+        let label = info.release.label();
+        if !label.is_empty() {
+            self.releases.insert(label);
+        }
     }
 
     fn add_running(&mut self, is_primary: bool, memory: Option<MemorySizes>) {

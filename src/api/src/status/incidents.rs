@@ -18,6 +18,7 @@ use super::findings::finding;
 use super::judge::{has_successor, without_primary};
 use super::stuck_replicas::why_stuck;
 use super::suspects::{PrimaryTrouble, Suspect};
+use super::write_refusals::nearly_full;
 use super::{Finding, Kind, StatusInput, credentials, declared, disputes};
 
 /// A probe looks for Sentinels every ten seconds.
@@ -76,6 +77,9 @@ impl<'a> Incident<'a> {
         }
         if let Some(paused) = sources.node.paused_primary(group) {
             add(Kind::PrimaryPaused, None, describe_pause(paused, seen, sources.now));
+        }
+        if let Some(text) = seen.get(&group.primary).and_then(nearly_full) {
+            add(Kind::NearlyFull, None, text);
         }
         let failover = || {
             let is_managed = group.config.mode == GroupMode::Manage;

@@ -178,6 +178,9 @@ kinds! {
     NoOutsideAddress = "no-outside-address", Degraded, Instance,
         Verbs("has no outside address", "have no outside address"), WHY;
 
+    // What clients will notice soon.
+    NearlyFull = "nearly-full", Degraded, Group, Verbs("is near its maxmemory", "are near their maxmemory"), WHY;
+
     // Machines.
     NodeDown = "node-down", Degraded, Node, Verbs("is down", "are down"),
         on_host(["Start it with:", "Start them with:"], "systemctl start cfgserver"),
@@ -365,6 +368,7 @@ kinds! {
         Verbs("differs from its primary", "differ from their primaries");
     NodeAway = "node-away", Note, Node, Label("drain");
     TwoNodes = "two-nodes", Note, Node, NOTE;
+    NodesInOneZone = "nodes-in-one-zone", Note, Node, NOTE;
     Versions = "versions", Note, Node, Label("upgrade");
     Open = "open", Note, Node, Label("access");
     CertificateSoon = "certificate", Note, Node, EXPIRES;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use cfgserver_model::text::{count, format_duration};
 use cfgserver_model::{Group, Node, NodeId, NodeRole, NodeWarnings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
+use cfgserver_state::{State, Zones};
 
 use super::drains::is_downtime_expected;
 use super::findings::{finding, note};
@@ -144,6 +145,7 @@ fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
         let text = "two nodes cannot fail over while either is down. Add a third: cfgserver node add HOST".to_owned();
         notes.push(note(Kind::TwoNodes, text, &[]));
     }
+    notes.extend(majority_in_one_zone(sources.state));
     if let Some(since) = sources.node.stalled_since {
         let stalled = format_duration(sources.now.since(since));
         let text =
@@ -151,6 +153,25 @@ fn notes(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
         notes.push(note(Kind::StalledOnce, text, &[]));
     }
     notes
+}
+
+/// Reports a zone that has most of the voting nodes, if the fleet has other zones. Fewer than three nodes cannot be spread.
+fn majority_in_one_zone(state: &State) -> Option<Finding> {
+    let zones = Zones::of(state);
+    let voters: Vec<&Node> = state.nodes().values().filter(|node| node.role == NodeRole::Voter).collect();
+    if voters.len() < 3 || state.header().fleet.as_ref()?.zones.len() < 2 {
+        return None;
+    }
+    let mut by_zone: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in &voters {
+        *by_zone.entry(zones.of_host(node.host())).or_default() += 1;
+    }
+    let (zone, there) = by_zone.into_iter().find(|(zone, there)| !zone.is_empty() && there * 2 > voters.len())?;
+    let text = format!(
+        "zone {zone} has a majority of the nodes ({there} of {}), so nothing fails over if it is lost. Spread the nodes over three zones",
+        voters.len()
+    );
+    Some(note(Kind::NodesInOneZone, text, &[]))
 }
 
 /// Returns the problems that nodes report about themselves, other than disk space.

@@ -258,6 +258,7 @@ fn host_rows(sources: &StatusInput<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec
         primaries: host.primaries,
         replicas: host.replicas,
         memory: host.memory(),
+        releases: host.releases.iter().cloned().collect(),
     };
     let mut rows: Vec<HostRow> = hosts.iter().map(row).collect();
     rows.sort_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));

@@ -1,11 +1,14 @@
-//! Human-readable reasons why running primaries reject writes.
+//! Human-readable reasons why running primaries reject writes, or will soon.
 
 use std::collections::BTreeMap;
 
 use cfgserver_model::text::format_size_progress;
 use cfgserver_model::{Address, Group, GroupName, Role, Sighting, Verdict, WriteRefusal};
 
-use super::{Finding, Kind, StatusInput};
+use super::{Finding, Kind, MemoryUse, StatusInput};
+
+/// The share of `maxmemory` from which a primary that cannot evict keys is reported.
+const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// One reason why a primary rejects writes.
 pub(super) struct Refusal {
@@ -29,6 +32,30 @@ pub(super) fn write_refusals(
         text: format!("{} ({})", in_words(*refusal), remedy(*refusal)),
     });
     own.chain(read_only(sources, group, primary).map(|text| Refusal { code: "READONLY", text })).collect()
+}
+
+/// Describes a primary that will reject writes when it reaches its `maxmemory`, and is close to it. A full cache is healthy.
+pub(super) fn nearly_full(primary: &Sighting) -> Option<String> {
+    let info = primary.last_info.as_deref()?;
+    let memory = info.memory;
+    let used = memory.used.saturating_sub(memory.uncounted);
+    let percent = MemoryUse { memory_used: used, memory_limit: memory.limit }.percent();
+    let is_full = primary.write_refusals.iter().any(|refusal| matches!(refusal, WriteRefusal::Memory { .. }));
+    if primary.verdict != Verdict::Up || percent < NEARLY_FULL_PERCENT || is_full {
+        return None;
+    }
+    let why = if !memory.evicts {
+        "its maxmemory-policy is noeviction"
+    } else if info.capacity.evicts_only_volatile && info.volatile_keys == 0 {
+        "it evicts only keys with a TTL, and has none"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "uses {} of maxmemory ({percent} %), and will refuse writes at the limit, because {why}. Raise maxmemory on all its \
+         instances, or delete data",
+        format_size_progress(used, memory.limit)
+    ))
 }
 
 /// Returns a reason if the primary reports the replica role. Ignored during a failover, which
@@ -101,4 +128,44 @@ pub(super) fn refusing(groups: &[(&GroupName, Vec<Refusal>)]) -> Option<Finding>
     };
     let names = groups.iter().map(|(name, _)| name);
     super::findings::finding(Kind::RefusesWrites, names, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::MemorySizes;
+    use cfgserver_model::testing::healthy_info;
+
+    use super::*;
+
+    fn primary(used: u64, policy: &str, volatile_keys: u64) -> Sighting {
+        let mut info = healthy_info("a", Role::Primary);
+        let evicts = policy != "noeviction";
+        info.memory = MemorySizes { used: used + 500, uncounted: 500, limit: 1_000, evicts, installed: 0 };
+        info.capacity.evicts_only_volatile = policy.starts_with("volatile");
+        info.volatile_keys = volatile_keys;
+        Sighting { verdict: Verdict::Up, last_info: Some(Arc::new(info)), ..Sighting::default() }
+    }
+
+    #[test]
+    fn only_a_primary_that_cannot_evict_is_nearly_full() {
+        for (used, policy, volatile_keys, is_reported) in [
+            (899, "noeviction", 0, false),
+            (900, "noeviction", 5, true),
+            (1_000, "allkeys-lru", 0, false),
+            (1_000, "volatile-lru", 5, false),
+            (950, "volatile-lru", 0, true),
+        ] {
+            let found = nearly_full(&primary(used, policy, volatile_keys));
+            assert_eq!(found.is_some(), is_reported, "{used} {policy} {volatile_keys}");
+        }
+    }
+
+    #[test]
+    fn a_primary_that_refuses_writes_is_not_reported_twice() {
+        let mut full = primary(1_001, "noeviction", 0);
+        full.write_refusals = [WriteRefusal::Memory { used: 1_001, limit: 1_000 }].into_iter().collect();
+        assert_eq!(nearly_full(&full), None);
+    }
 }

@@ -43,7 +43,7 @@ pub(crate) fn is_own(ip: IpAddr) -> bool {
 }
 
 /// Returns the IP addresses of a host with instances or a node.
-pub(super) async fn addresses_of(nodes: &ClusterClient, host: &str) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn addresses_of(nodes: &ClusterClient, host: &str) -> anyhow::Result<Vec<String>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![ip.to_canonical().to_string()]);
     }

@@ -250,6 +250,7 @@ fn hosts(status: &FleetStatus, detail: PlanDetail) -> String {
             0 => String::new(),
             _ => format!("{} %", host.memory.percent()),
         }),
+        ("VERSION", ColumnAlign::Left, &|host| host.releases.join(", ")),
     ];
     let left_out = status.left_out.hosts;
     table(columns, &status.hosts, detail, ROWS_ALONE, "--full", left_out)

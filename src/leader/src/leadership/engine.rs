@@ -12,7 +12,8 @@ use cfgserver_failover::planner::{
     VerdictsByNode, plan_manual_failover,
 };
 use cfgserver_maintenance::planned_work::{
-    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler,
+    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler, SPLIT_CAUSE,
+    cause_of_move,
 };
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::QueryError;
@@ -24,6 +25,7 @@ use cfgserver_protocol::{FailoverOptions, WriteError, WriteReply};
 use cfgserver_state::{Command, Rejection, State};
 
 use crate::leadership::order_connections::OrderConnections;
+use crate::leadership::reasons::add_reason;
 use crate::leadership::requests::{self, FailoverRequest};
 use crate::leadership::timers::Timers;
 use crate::leadership::{ConnectionEvent, ConnectionId, ConnectionJob, ConnectionOwner, LeaderAction};
@@ -235,7 +237,7 @@ impl<R> LeaderEngine<R> {
                 memory.on_exit_reported(process, group);
             }
         }
-        let (plan, request) = self.decide(input, &memory, now);
+        let (mut plan, request) = self.decide(input, &memory, now);
         note(&PlanContext {
             planner_state: &memory,
             previously_blocked_since: held_back_before,
@@ -251,6 +253,7 @@ impl<R> LeaderEngine<R> {
         closed.into_iter().for_each(|address| memory.link_closed(address));
         let idle_at = self.connections.next_end(id, at_rest);
         self.planner_states.insert(id, memory);
+        add_reason(&mut plan, request.as_ref());
         self.start(group, plan.actions, request, now);
         let wake_at = plan.wake_at.into_iter().chain(idle_at).min();
         self.timers.set(id, wake_at.map(|at| at.max(now.plus(1))));
@@ -400,7 +403,7 @@ impl<R> LeaderEngine<R> {
             }
             self.held_until.insert(id, now.plus(pause_ms));
         }
-        let Some(FailoverRequest { options, start, reply: Some(reply) }) = proposal.request else {
+        let Some(FailoverRequest { options, start, reply: Some(reply), operation }) = proposal.request else {
             // No client awaits a reply, and planned work retries on its next poll.
             return;
         };
@@ -409,7 +412,7 @@ impl<R> LeaderEngine<R> {
             Some(result) => self.actions.push(LeaderAction::Answer { reply, result }),
             None => {
                 let reply = Some(reply);
-                let request = FailoverRequest { options, start, reply };
+                let request = FailoverRequest { options, start, reply, operation };
                 self.requests.entry(id).or_default().push_front(request);
             }
         }
@@ -467,7 +470,7 @@ impl<R> LeaderEngine<R> {
             return self.refuse(reply, WriteError::NoSuchGroup);
         };
         let reply = Some(reply);
-        let request = FailoverRequest { options, start, reply };
+        let request = FailoverRequest { options, start, reply, operation: None };
         self.requests.entry(id).or_default().push_back(request);
         self.dirty.insert(id);
     }
@@ -557,10 +560,20 @@ impl<R> LeaderEngine<R> {
         let steps = self.work.poll(state, seen, &is_busy, times, now);
         for step in steps {
             match step {
-                PlannedStep::Part { group, to, twin } => self.ask_for(group, true, to, Some(twin)),
+                PlannedStep::Part { group, to, twin } => {
+                    let options = FailoverOptions {
+                        coordinated: true,
+                        to: Some(to),
+                        twin: Some(twin),
+                        ..FailoverOptions::default()
+                    };
+                    self.ask_for(group, options, Some(SPLIT_CAUSE.to_owned()));
+                }
                 PlannedStep::Move { group, to, write_loss } => {
                     let coordinated = !write_loss && !defects::is_on(Mutation::PlannedMoveLosesWrites);
-                    self.ask_for(group, coordinated, to, None);
+                    let options = FailoverOptions { coordinated, to: Some(to), ..FailoverOptions::default() };
+                    let operation = state.group(group).map(|group| cause_of_move(state, group, to));
+                    self.ask_for(group, options, operation);
                 }
                 PlannedStep::Clean(order) => self.actions.push(LeaderAction::Clean(order)),
                 PlannedStep::Commit(command) => self.actions.push(LeaderAction::Commit(command)),
@@ -571,9 +584,8 @@ impl<R> LeaderEngine<R> {
         true
     }
 
-    fn ask_for(&mut self, group: GroupId, coordinated: bool, to: Address, twin: Option<Address>) {
-        let options = FailoverOptions { coordinated, to: Some(to), twin, ..FailoverOptions::default() };
-        let request = FailoverRequest { options, start: None, reply: None };
+    fn ask_for(&mut self, group: GroupId, options: FailoverOptions, operation: Option<String>) {
+        let request = FailoverRequest { options, start: None, reply: None, operation };
         self.requests.entry(group).or_default().push_back(request);
         self.dirty.insert(group);
     }

@@ -312,7 +312,7 @@ mod tests {
         let group = watched.state.groups().next().unwrap().clone();
         let proof =
             cfgserver_state::SwitchProof { run_id: cfgserver_model::RunId::new("b"), lineage: None, fork: None };
-        watched.apply(Command::Adopt { group: group.id, on: group.version, primary: FIRST, proof });
+        watched.apply(Command::Adopt { group: group.id, on: group.version, primary: FIRST, proof, why: None });
         let pool = watched.state.pools().next().unwrap();
         assert_eq!(pool.readable.of(&group.name), Some(&BTreeSet::from([SECOND])));
         assert_eq!(pool.readable.version, pool.version);

@@ -16,6 +16,27 @@ pub(super) struct FailoverRequest<R> {
     pub(super) start: Option<StartReport>,
     /// The handle for replying to the operator; `None` if planned work made the request.
     pub(super) reply: Option<R>,
+    /// The maintenance operation, if planned work made the request.
+    pub(super) operation: Option<String>,
+}
+
+impl<R> FailoverRequest<R> {
+    /// Returns the cause of the switch, for the history. The history has the author of a request separately.
+    pub(super) fn cause(&self) -> String {
+        if let Some(operation) = &self.operation {
+            return operation.clone();
+        }
+        let cause = if self.start.is_some() {
+            "cfgserver run reported that the primary's process had ended"
+        } else if self.options.allow_old_data {
+            "a request for a failover that accepts old data"
+        } else if self.options.coordinated {
+            "a request for a switchover"
+        } else {
+            "a request for a failover"
+        };
+        cause.to_owned()
+    }
 }
 
 /// Returns the reply to the operator after the first commit. `None` if the group changed meanwhile,

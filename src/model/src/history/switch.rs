@@ -6,6 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Address, Epoch, Fork, HostName, Revision, RunId, Timestamp};
 
+/// Why a primary is replaced, in words for the history. The nodes decide nothing by them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchReason {
+    /// The named cases of the decision, if the planner has made one.
+    pub case: Option<Arc<str>>,
+    /// What led to the decision, such as a drain.
+    pub cause: Arc<str>,
+}
+
 /// A completed change of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {

@@ -87,7 +87,7 @@ fn commands(state: &State) -> Vec<Entry> {
                 fork: None,
             };
             let primary = *candidate;
-            commands.push(Command::Adopt { group: id, on, primary, proof });
+            commands.push(Command::Adopt { group: id, on, primary, proof, why: None });
         }
         commands.push(Command::Remove { name: group.name.clone() });
     }

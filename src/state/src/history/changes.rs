@@ -1,6 +1,7 @@
 //! Derives operators' changes for the audit log by comparing the state before and after an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use cfgserver_model::access::User;
@@ -152,7 +153,7 @@ pub(super) fn collect(
         let (old, new) = (text(before), text(after));
         if old != new {
             let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
-            object.option(&format!("drain of {host}"), old, new);
+            object.option(&drain_option(*host), old, new);
         }
     }
     for name in pools {
@@ -191,6 +192,11 @@ pub(super) fn collect(
         object.option("redis settings", None, Some("given to instances that differ".to_owned()));
     }
     found.finish()
+}
+
+/// Returns the option of the cluster under which the drains of a host are recorded.
+pub(super) fn drain_option(host: IpAddr) -> String {
+    format!("drain of {host}")
 }
 
 impl ChangeCollector {

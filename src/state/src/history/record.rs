@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use cfgserver_model::macros::named_enum;
-use cfgserver_model::{Address, DurationMs, FailoverKind, GroupName, LostWrites, RequestedBy, Timestamp, is_default};
+use cfgserver_model::{
+    Address, DurationMs, FailoverKind, GroupName, LostWrites, RequestedBy, SwitchReason, Timestamp, is_default,
+};
 use serde::{Deserialize, Serialize};
 
 /// One record of the audit log, stored under the revision that the change created.
@@ -123,6 +125,12 @@ pub struct SwitchRecord {
     /// Why the primary was not replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Arc<str>>,
+    /// The named cases of the decision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub case: Option<Arc<str>>,
+    /// What led to the decision, such as a drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Arc<str>>,
 }
 
 impl SwitchRecord {
@@ -130,10 +138,17 @@ impl SwitchRecord {
     pub fn is_aborted(&self) -> bool {
         self.fault.is_some() && self.to.is_some()
     }
+
+    pub(super) fn with_reason(self, why: Option<&SwitchReason>) -> Self {
+        match why {
+            Some(why) => Self { case: why.case.clone(), cause: Some(why.cause.clone()), ..self },
+            None => self,
+        }
+    }
 }
 
 named_enum! {
-    /// The cause of a switch.
+    /// The kind of a switch.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     pub enum SwitchKind {
@@ -197,7 +212,9 @@ impl HistoryRecord {
         const RECORD_BYTES: usize = 300;
         let texts = match &self.what {
             HistoryEvent::Changed(changed) => changed.values.iter().map(ChangedValue::size).sum(),
-            HistoryEvent::Switched(_) => 0,
+            HistoryEvent::Switched(switched) => {
+                switched.case.iter().chain(&switched.cause).map(|text| text.len()).sum::<usize>()
+            }
         };
         (RECORD_BYTES + texts) as u64
     }

@@ -10,7 +10,7 @@ use cfgserver_model::{
 
 use super::{HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
 use crate::lost_writes::is_further_loss;
-use crate::{DirtyRecords, State};
+use crate::{Command, DirtyRecords, REASONS_LEVEL, State};
 
 /// Feature level from which a second instance that lost writes in the same switch gets its own
 /// record.
@@ -19,12 +19,21 @@ const SECOND_LOSS_LEVEL: u32 = 5;
 const FAULTS_NAMED: usize = 3;
 
 /// Returns the switch that an entry completed or aborted, and the operator who requested it.
-pub(super) fn detect(before: &State, after: &State, touched: &DirtyRecords) -> Option<(SwitchRecord, RequestedBy)> {
+pub(super) fn detect(
+    before: &State,
+    after: &State,
+    touched: &DirtyRecords,
+    command: &Command,
+) -> Option<(SwitchRecord, RequestedBy)> {
     let mut changed = touched.groups.iter().filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
     changed.find_map(|(old, new)| {
         let switched = switch(old, new, after).or_else(|| attempt(old, new))?;
         let by = old.failover.as_ref().and_then(|failover| failover.by.clone());
-        Some((switched, by))
+        let why = match command {
+            Command::Adopt { why, .. } if after.header().level >= REASONS_LEVEL => why.as_deref(),
+            _ => old.failover.as_ref().and_then(|failover| failover.why.as_deref()),
+        };
+        Some((switched.with_reason(why), by))
     })
 }
 
@@ -118,6 +127,8 @@ fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp
         left_behind: 0,
         lost: None,
         fault: None,
+        case: None,
+        cause: None,
     }
 }
 

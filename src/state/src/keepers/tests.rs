@@ -149,7 +149,7 @@ fn a_keeper_is_heard_after_a_node_has_saved_only_the_last_writes() {
     let orders = |state: &State| state.group_named("orders").unwrap().clone();
     let group = orders(&state);
     let proof = SwitchProof { run_id: RunId::new("b"), lineage: None, fork: None };
-    let adopt = Command::Adopt { group: group.id, on: group.version, primary: ADDRESSES[1], proof };
+    let adopt = Command::Adopt { group: group.id, on: group.version, primary: ADDRESSES[1], proof, why: None };
     apply(&mut state, &Entry::new(adopt, Timestamp(2)));
     let switch = state.revision();
     let last_writes = LostWrites {

@@ -51,7 +51,7 @@ fn fail_over(state: &mut State) -> Revision {
     let on = state.groups().next().unwrap().version;
     let proof = SwitchProof { run_id: cfgserver_model::RunId::new("b"), lineage: None, fork: None };
     let primary = ADDRESSES[1];
-    put(state, Command::Adopt { group, on, primary, proof })
+    put(state, Command::Adopt { group, on, primary, proof, why: None })
 }
 
 fn report(number: usize, state: ProxyState, version: Revision) -> ProxyReport {

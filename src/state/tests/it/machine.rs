@@ -120,6 +120,7 @@ impl TestedState {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         }
     }
 

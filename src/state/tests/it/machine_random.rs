@@ -98,6 +98,7 @@ impl Draft {
                     check: Default::default(),
                     gap_ms: None,
                     cutoffs: BTreeMap::new(),
+                    why: None,
                 }
             }
             10 | 11 => Command::CompletePromotion { group, on, epoch, proof },
@@ -116,10 +117,11 @@ impl Draft {
                 candidate,
                 run_id: run_id(self.port),
                 twin: SplitCandidate { address: at(self.twin()), run_id: run_id(self.twin()) },
+                why: None,
             },
             21 | 22 => Command::CompleteSplit { group, on, epoch, twin: proof.clone(), proof },
             23 => Command::Planned { change: self.split_step(state, group) },
-            _ => Command::Adopt { group, on, primary: candidate, proof },
+            _ => Command::Adopt { group, on, primary: candidate, proof, why: None },
         }
     }
 
@@ -178,7 +180,14 @@ impl Draft {
         let stays = |address: &&Address| !split.instances.contains(address);
         let (candidate, run_id) = group.replicas().map(|(address, _)| address).filter(stays).find_map(process)?;
         let (address, twin) = split.instances.iter().find_map(process)?;
-        Some(Command::OpenSplit { group: id, on, candidate, run_id, twin: SplitCandidate { address, run_id: twin } })
+        Some(Command::OpenSplit {
+            group: id,
+            on,
+            candidate,
+            run_id,
+            twin: SplitCandidate { address, run_id: twin },
+            why: None,
+        })
     }
 
     /// Server s0 or s1 of a pool gets a group of its own, with an instance or two that copy its old group.

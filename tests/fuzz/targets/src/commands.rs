@@ -212,6 +212,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
                 check: Default::default(),
                 gap_ms: None,
                 cutoffs: BTreeMap::new(),
+                why: None,
             }
         }
         12 => {
@@ -224,7 +225,7 @@ pub(super) fn next(choices: &mut Choices<'_>, state: &State) -> Command {
         13 => Command::AbortFailover { group, on, epoch, fault: fault(choices) },
         14 => Command::Reconfigured { group, on, epoch, steps: some(choices, step) },
         15 => Command::EndFailover { group, on, epoch, timed_out: flag },
-        16 => Command::Adopt { group, on, primary: address(choices), proof: proof(choices) },
+        16 => Command::Adopt { group, on, primary: address(choices), proof: proof(choices), why: None },
         17 => Command::Repaired { group, on, member: address(choices), was_primary: flag },
         18 => Command::Nodes { nodes: (0..choices.below(4)).map(|_| (choices.number(), node(choices))).collect() },
         _ => Command::Found {

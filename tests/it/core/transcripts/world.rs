@@ -511,6 +511,7 @@ impl TranscriptNode {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         });
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::Revision;
-use cfgserver_model::text::{self, count, format_duration};
+use cfgserver_model::text::{count, format_duration};
 use cfgserver_state::{
     ChangeKind, ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SwitchKind, SwitchRecord,
     TimedValue,
@@ -12,8 +12,14 @@ use cfgserver_state::{
 /// Number of object names shown before the rest is summarized as a count.
 const NAMES_SHOWN: usize = 2;
 
-/// Formats one record as lines. `full` lists every object name.
-pub(super) fn format_record(revision: Revision, record: &HistoryRecord, is_misdated: bool, full: bool) -> Vec<String> {
+/// Formats one record as lines. `writes` is what a switch is known to have lost, and `full` lists every object name.
+pub(super) fn format_record(
+    revision: Revision,
+    record: &HistoryRecord,
+    writes: Option<String>,
+    is_misdated: bool,
+    full: bool,
+) -> Vec<String> {
     let (date, time) = record.dated().date_and_time();
     let mark = if is_misdated { "  (the clock was wrong)" } else { "" };
     let by = record.by.as_ref().map_or_else(String::new, |by| match &*by.reason {
@@ -22,7 +28,7 @@ pub(super) fn format_record(revision: Revision, record: &HistoryRecord, is_misda
     });
     let texts = match &record.what {
         HistoryEvent::Changed(changed) => changes(changed, full),
-        HistoryEvent::Switched(switched) => vec![switch(switched)],
+        HistoryEvent::Switched(switched) => vec![switch(switched, writes) + &reason(switched)],
     };
     let line = |text: String| format!("{revision}  {date} {time}  {text}{by}{mark}");
     texts.into_iter().map(line).collect()
@@ -118,7 +124,16 @@ fn readable(value: &str) -> String {
     format!("{head}{date} {time} UTC{tail}")
 }
 
-fn switch(switched: &SwitchRecord) -> String {
+fn reason(switched: &SwitchRecord) -> String {
+    let cause = switched.cause.as_ref().map_or_else(String::new, |cause| format!("; cause: {cause}"));
+    match (switched.kind, &switched.case) {
+        // The case of a requested switch only says that it was requested.
+        (SwitchKind::Planned | SwitchKind::Coordinated, _) | (_, None) => cause,
+        (_, Some(case)) => format!("{cause}; case: {case}"),
+    }
+}
+
+fn switch(switched: &SwitchRecord, writes: Option<String>) -> String {
     let SwitchRecord {
         group,
         kind,
@@ -131,6 +146,7 @@ fn switch(switched: &SwitchRecord) -> String {
         left_behind,
         lost,
         fault,
+        ..
     } = switched;
     let (switched_kind, kind) = (kind, kind.word());
     if let Some(fault) = fault {
@@ -138,9 +154,8 @@ fn switch(switched: &SwitchRecord) -> String {
         return format!("! group {group}: {from} was not replaced ({kind}), aborted{after}: {fault}");
     }
     let was_replica = lost.as_ref().is_some_and(|lost| lost.loss.is_of_replica());
-    let lost = lost.as_ref().map(|lost| text::format_loss_with_verdict(&lost.loss, lost.confirmed));
     if *switched_kind == SwitchKind::Stray {
-        let lost = lost.unwrap_or_default();
+        let lost = writes.unwrap_or_default();
         let what = match *to == Some(*from) {
             true => "stays the primary",
             false if was_replica => "resyncs from the primary",
@@ -155,7 +170,7 @@ fn switch(switched: &SwitchRecord) -> String {
         promoted_ms.map(|ms| format!("promoted after {}", format_duration(ms))),
         followed_ms.map(|ms| format!("replicas reconfigured after {}", format_duration(ms))),
         (*left_behind > 0).then(|| format!("{} not reconfigured in time", count(*left_behind, "replica"))),
-        lost,
+        writes,
     ];
     let phases: Vec<String> = phases.into_iter().flatten().collect();
     let phases = match phases.is_empty() {

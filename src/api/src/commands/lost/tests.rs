@@ -44,7 +44,7 @@ impl Fleet {
     fn switch_to(&mut self, port: u16) {
         let group = self.group();
         let proof = SwitchProof { run_id: run_id(port), lineage: None, fork: None };
-        self.done(Command::Adopt { group: group.id, on: group.version, primary: at(port), proof });
+        self.done(Command::Adopt { group: group.id, on: group.version, primary: at(port), proof, why: None });
     }
 
     /// An instance has restarted from its append-only file, and resyncs.

@@ -41,7 +41,7 @@ fn switch(state: &mut State, name: &str, to: Address) {
     done(state, learn);
     let on = state.group(group.id).unwrap().version;
     let proof = SwitchProof { run_id, lineage: None, fork: None };
-    done(state, Command::Adopt { group: group.id, on, primary: to, proof });
+    done(state, Command::Adopt { group: group.id, on, primary: to, proof, why: None });
 }
 
 fn look_up(told: &mut SentAddresses, state: &State, name: &str) {

@@ -137,8 +137,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec { name: "cfg|help", summary: "This text.", run: Plain(help), ..EARLY_ROW },
     Spec {
         name: "cfg|history",
-        usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [AFTER <revision>] [SINCE <ms>] [FULL] [JSON]",
-        summary: "Shows who changed what, when and why, and how long each failover or switchover took, newest last.",
+        usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [AFTER <revision>] [SINCE <ms>] [UNTIL <ms>] [FULL] [JSON]",
+        summary: "Shows who changed what, when and why, and the timing, cause and lost writes of each switch, newest last.",
         since: "0.2.0",
         is_private: true,
         run: Plain(history::history),

@@ -121,7 +121,9 @@ impl ConstructedFleet {
             now: Instant(90_000_000),
             wall: Timestamp(1_773_454_233_000),
         };
-        let node = |id: NodeId| Node { address: format!("10.{}.0.{}:26379", 1 + id / 3, 10 + id), ..Node::default() };
+        // Two nodes are in each zone, and the last is in none.
+        let node =
+            |id: NodeId| Node { address: format!("10.{}.0.{}:26379", id.div_ceil(2), 10 + id), ..Node::default() };
         let nodes = (1..=5).map(|id| (id, node(id))).collect();
         fleet.done(Command::Nodes { nodes });
         let cluster = ClusterId("7f3a91c2".repeat(4).into());
@@ -270,6 +272,7 @@ impl ConstructedFleet {
                 check: Default::default(),
                 gap_ms,
                 cutoffs: BTreeMap::new(),
+                why: None,
             },
         );
     }

@@ -206,6 +206,19 @@ fn a_region_cannot_take_over_groups_that_have_no_replica_there() {
 }
 
 #[test]
+fn a_zone_with_most_of_the_nodes_is_a_note() {
+    let mut fleet = fleet();
+    let note =
+        |fleet: &ConstructedFleet| fleet.status().notes.into_iter().find(|note| note.kind == Kind::NodesInOneZone);
+    assert_eq!(note(&fleet), None);
+    fleet.keep_nodes(3);
+    let text = note(&fleet).unwrap().text;
+    assert!(text.starts_with("zone a has a majority of the nodes (2 of 3)"), "{text}");
+    fleet.keep_nodes(2);
+    assert_eq!(note(&fleet), None, "two nodes have a note of their own");
+}
+
+#[test]
 fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     let mut fleet = fleet();
     let (used, limit) = (16 << 30, 16 << 30);
@@ -217,6 +230,8 @@ fn a_primary_that_is_up_and_refuses_writes_is_a_problem_with_the_reason() {
     assert_eq!(status.problems[0].names, ["orders-server001"]);
     let shown = show_group(&fleet.group_status("orders-server001"), &[], PlanDetail::Full);
     assert!(shown.starts_with(&format!("orders-server001 REFUSES WRITES: {reason}")), "{shown}");
+    let short = show_group(&fleet.group_status("orders-server001"), &[], PlanDetail::Short);
+    assert!(short.contains("KEYS") && short.contains("MEMORY"), "{short}");
 
     fleet.make_replica("orders-server002");
     let status = fleet.status();

@@ -251,6 +251,7 @@ mod tests {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         });
         group
     }

@@ -150,6 +150,7 @@ pub(crate) fn open_with_check(
         silent_ms: builder.input.silent_ms(builder.now),
         candidate,
         run_id,
+        why: None,
     });
 }
 

@@ -90,6 +90,7 @@ pub fn plan_manual_failover(
             candidate,
             run_id,
             twin,
+            why: None,
         }));
         return Ok(actions);
     }
@@ -111,6 +112,7 @@ pub fn plan_manual_failover(
         check: options.after_exit.unwrap_or_else(|| confirmed_writes::check_for(&facts, purpose(input, options, now))),
         gap_ms: accepted_gap_ms(&facts, candidate),
         cutoffs: cutoffs::of_failover(&facts, kind, candidate),
+        why: None,
     }));
     Ok(actions)
 }

@@ -131,7 +131,7 @@ impl<'a> PlanBuilder<'a> {
         let (group, on) = self.target();
         if let Some(master) = self.facts.member(primary) {
             let proof = SwitchProof::of(&master.info);
-            self.propose(Command::Adopt { group, on, primary, proof });
+            self.propose(Command::Adopt { group, on, primary, proof, why: None });
         }
     }
 

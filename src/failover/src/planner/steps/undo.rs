@@ -123,6 +123,7 @@ mod tests {
                 check: Default::default(),
                 gap_ms: None,
                 cutoffs: Default::default(),
+                why: None,
             });
             Self { group, tally: Tally::default(), memory: PlannerState::new(NOW) }
         }

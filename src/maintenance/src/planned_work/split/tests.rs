@@ -107,7 +107,7 @@ impl Parted {
         let (group, on) = parted.version("g");
         let run_id = |text: &str| RunId::new(text);
         let twin = SplitCandidate { address: NEW, run_id: run_id("c") };
-        parted.apply(Command::OpenSplit { group, on, candidate: KEPT, run_id: run_id("b"), twin });
+        parted.apply(Command::OpenSplit { group, on, candidate: KEPT, run_id: run_id("b"), twin, why: None });
         let proof =
             |process: &str| SwitchProof { run_id: run_id(process), lineage: Some(lineage(process)), fork: None };
         let (group, on) = parted.version("g");

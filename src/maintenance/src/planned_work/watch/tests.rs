@@ -151,6 +151,7 @@ impl Drained {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         };
         self.apply(open);
         assert_eq!(self.look(), [], "one move at a time");
@@ -181,6 +182,7 @@ impl Drained {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         });
         let (on, epoch) = (self.group().version, self.group().epoch);
         let fault = cfgserver_model::FailoverAbortReason::Primary("a client blocks it".into());
@@ -265,6 +267,7 @@ fn a_primary_that_moves_while_the_drain_is_ended_comes_back() {
         check: Default::default(),
         gap_ms: None,
         cutoffs: BTreeMap::new(),
+        why: None,
     });
     let (host, on) = (HERE.ip, None);
     drained.apply(Command::Planned { change: PlannedWorkChange::EndDrain { host, on } });

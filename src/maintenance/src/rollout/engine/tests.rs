@@ -274,6 +274,7 @@ fn a_failover_does_not_hide_an_instance_that_fell_after_its_change() {
         check: Default::default(),
         gap_ms: None,
         cutoffs: Default::default(),
+        why: None,
     });
     for _ in 0..50 {
         assert!(fleet.step());
@@ -361,6 +362,7 @@ fn a_failover_goes_first_and_an_observed_group_is_left_alone() {
         check: Default::default(),
         gap_ms: None,
         cutoffs: Default::default(),
+        why: None,
     });
     for _ in 0..200 {
         assert!(fleet.step(), "it waits for the failover");

@@ -86,6 +86,7 @@ pub(super) fn populated() -> &'static (State, Vec<LogEntry>) {
                 check: Default::default(),
                 gap_ms: None,
                 cutoffs: Default::default(),
+                why: None,
             },
             Command::CompletePromotion { group, on: 6, epoch, proof },
         ];

@@ -109,6 +109,7 @@ pub(super) fn group() -> Group {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         }),
         outage: Some(Outage { since: at, votes: 2, silent_ms: Some(1_000) }),
         switches: vec![Switch {

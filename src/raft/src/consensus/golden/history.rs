@@ -119,8 +119,8 @@ fn changed() -> HistoryEvent {
     HistoryEvent::Changed(OperatorChange { values, left_out: 1 })
 }
 
-fn switched() -> HistoryEvent {
-    HistoryEvent::Switched(SwitchRecord {
+fn switched() -> SwitchRecord {
+    SwitchRecord {
         group: name("orders"),
         kind: SwitchKind::Coordinated,
         from: v4(1),
@@ -132,7 +132,9 @@ fn switched() -> HistoryEvent {
         left_behind: 1,
         lost: Some(Arc::new(lost_writes())),
         fault: Some("the candidate failed".into()),
-    })
+        case: None,
+        cause: None,
+    }
 }
 
 #[test]
@@ -147,11 +149,17 @@ fn records_of_the_history_keep_their_bytes() {
     }
     let key = |kind: &[u8], number: u64| [kind, &number.to_be_bytes()].concat();
     let record = |what| rmp_serde::to_vec_named(&HistoryRecord { at, date: None, by: by(), what }).unwrap();
+    let explained = SwitchRecord {
+        case: Some("the primary is down".into()),
+        cause: Some("the drain of 10.0.0.1".into()),
+        ..switched()
+    };
     let records = [
         ("header", b"h".to_vec(), rmp_serde::to_vec_named(&header).unwrap()),
         ("group in a planned failover", key(b"g", 7), rmp_serde::to_vec_named(&planned).unwrap()),
         ("change", key(b"y", 280), record(changed())),
-        ("switch", key(b"y", 290), record(switched())),
+        ("switch", key(b"y", 290), record(HistoryEvent::Switched(switched()))),
+        ("switch with its reason", key(b"y", 291), record(HistoryEvent::Switched(explained))),
     ];
     for (name, key, value) in &records {
         let again = |bytes: &[u8]| {

@@ -52,6 +52,7 @@ pub(super) fn commands() -> Vec<Command> {
             candidate: v4(2),
             run_id: run_id('b'),
             twin: SplitCandidate { address: v4(3), run_id: run_id('c') },
+            why: None,
         },
         Command::CompleteSplit { group, on, epoch: 70_001, proof: proof('b'), twin: proof('c') },
         Command::ApplyFleet { change: Box::new(change) },

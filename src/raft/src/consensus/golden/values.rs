@@ -156,6 +156,7 @@ pub(super) fn commands() -> Vec<Command> {
         check: Default::default(),
         gap_ms: (kind == FailoverKind::Exited).then_some(20_000),
         cutoffs: BTreeMap::new(),
+        why: None,
     };
     let mut commands = vec![
         Command::Noop,
@@ -184,7 +185,7 @@ pub(super) fn commands() -> Vec<Command> {
     commands.extend([
         Command::Reconfigured { group, on, epoch, steps: steps() },
         Command::EndFailover { group, on, epoch, timed_out: true },
-        Command::Adopt { group, on, primary: v4(2), proof: proof() },
+        Command::Adopt { group, on, primary: v4(2), proof: proof(), why: None },
         Command::Repaired { group, on, member: v4(1), was_primary: true },
         Command::Bridge { group, on, bridges: BTreeSet::from([v4(2)]) },
         Command::Keep { keepers: BTreeMap::from([(group, Some(v4(9))), (GroupId(7), None)]) },
@@ -270,6 +271,7 @@ pub(super) fn commands() -> Vec<Command> {
                 (v4(3), Cutoff::Lacking { keys: 10 }),
                 (v4(4), Cutoff::Appended { keys: 10, after: AofSize { bytes: 500, omits_base: true } }),
             ]),
+            why: None,
         },
         Command::Set { name: name("orders"), settings: vec![Setting::PartitionPause(false)] },
     ]);

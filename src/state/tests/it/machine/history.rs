@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use cfgserver_model::{
     Author, AutoFailover, FailoverAbortReason, FailoverKind, Group, GroupId, LossCount, LostWrites, Member,
-    PlannedWorkMode, ReadOverride, RequestedBy, Setting, Timestamp, WriteLoss,
+    PlannedWorkMode, ReadOverride, RequestedBy, Setting, SwitchReason, Timestamp, WriteLoss,
 };
 use cfgserver_state::{
-    ChangedValue, Command, Entry, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, LEVEL, ObjectKind,
+    BASE_LEVEL, ChangedValue, Command, Entry, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, LEVEL, ObjectKind,
     PlannedWorkChange, ResetGroup, State, SwitchKind, SwitchRecord, apply, testing,
 };
 
@@ -158,6 +158,23 @@ fn a_failover_that_run_reports_is_automatic_and_names_the_gap_that_it_accepted()
     let lost = switched.lost.as_ref().unwrap();
     assert_eq!(lost.instance, switched.from);
     assert!(cfgserver_model::text::format_loss(&lost.loss).ends_with("at least the last 20 s"));
+}
+
+#[test]
+fn a_switch_keeps_its_reason_once_every_node_does() {
+    let reason = SwitchReason { case: Some("the primary is down".into()), cause: "2 nodes".into() };
+    for (level, is_kept) in [(BASE_LEVEL, false), (LEVEL, true)] {
+        let mut world = TestedState::with_history();
+        world.done(Command::Raise { level });
+        let mut open = world.open(2);
+        if let Command::OpenFailover { why, .. } = &mut open {
+            *why = Some(Arc::new(reason.clone()));
+        }
+        world.recorded(open, None);
+        let switched = world.switched(world.complete(2));
+        assert_eq!(switched.case == reason.case, is_kept, "level {level}");
+        assert_eq!(switched.cause.as_ref() == Some(&reason.cause), is_kept, "level {level}");
+    }
 }
 
 #[test]

@@ -155,6 +155,7 @@ fn nobody_moves_in_the_middle_of_a_failover() {
         check: Default::default(),
         gap_ms: None,
         cutoffs: Default::default(),
+        why: None,
     });
     assert_eq!(world.refused(world.readdress(1, 9)), Rejection::InProgress);
     world.done(world.complete(2));
@@ -219,6 +220,7 @@ fn a_failover_completes_after_its_primary_and_its_candidate_have_moved() {
         check: Default::default(),
         gap_ms: None,
         cutoffs: Default::default(),
+        why: None,
     });
     world.done(world.relocate(&[("g", &[(1, None), (2, Some(1))])]));
     world.done(world.complete(2));

@@ -93,6 +93,7 @@ fn a_pool_gets_a_new_version_when_a_primary_has_another_address_and_not_otherwis
         on,
         primary: at(3),
         proof: SwitchProof { run_id: run_id(3), lineage: None, fork: None },
+        why: None,
     });
     let adopted = world.pool_version("p");
     assert!(adopted > promoted);
@@ -257,6 +258,7 @@ fn what_has_changed_since_the_plan_is_not_overwritten() {
         on: on_group,
         primary: at(2),
         proof: SwitchProof { run_id: run_id(2), lineage: None, fork: None },
+        why: None,
     });
     world.done(command(change("p", on, &["g"])));
     let gone = FleetChange { removed: BTreeMap::from([(name("h"), 1)]), ..FleetChange::default() };

@@ -135,6 +135,7 @@ fn no_automatic_failover_is_opened_while_it_is_off_and_an_operator_may() {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         },
         other => other,
     };

@@ -85,6 +85,7 @@ fn open(world: &TestedState) -> Command {
         candidate: at(2),
         run_id: run_id(2),
         twin: SplitCandidate { address: at(4), run_id: run_id(4) },
+        why: None,
     }
 }
 

@@ -41,6 +41,17 @@ fn add_keys(redis: &Redis, count: u32) {
     assert!(!redis.call(&["EVAL", script, "0", &count.to_string()]).is_error());
 }
 
+/// Gives the group 8 MiB of data, and a `maxmemory` that is a little higher.
+fn fill_to_92_percent(scene: &mut Scene<'_>, policy: &str) {
+    scene.primary().fill(8);
+    let [used, uncounted] =
+        ["used_memory", "mem_not_counted_for_evict"].map(|name| scene.primary().info(name).parse::<u64>().unwrap());
+    for redis in &scene.group.members {
+        set(redis, "maxmemory-policy", policy);
+        set(redis, "maxmemory", &((used - uncounted) * 100 / 92).to_string());
+    }
+}
+
 fn fail_over(scene: &Scene<'_>) {
     let plan = scene.must(&["failover", GROUP, "--dry-run"]);
     assert!(plan.contains("has not replied") && plan.contains("may be lost"), "{plan}");
@@ -236,6 +247,15 @@ pub(super) const INCIDENTS: &[Incident] = &[
         remedy: |scene| set(scene.replica(), "protected-mode", "no"),
     },
     Incident {
+        name: "nearly full without eviction",
+        start: |lab| Some(Scene::start(lab, 1, &[])),
+        accident: |scene| fill_to_92_percent(scene, "noeviction"),
+        kind: "nearly-full",
+        words: &["will refuse writes", "Raise maxmemory"],
+        on_page: "will refuse writes",
+        remedy: |scene| scene.group.members.iter().for_each(|redis| set(redis, "maxmemory", "1gb")),
+    },
+    Incident {
         name: "maxclients",
         start: |lab| Some(Scene::start(lab, 1, &[])),
         accident: |scene| {
@@ -358,6 +378,7 @@ pub(super) const ORDINARY: &[OrdinaryEvent] = &[
         scene.replica().kill();
         scene.replica().restart_empty();
     }),
+    ("cache that is nearly full", |scene| fill_to_92_percent(scene, "allkeys-lru")),
     ("restart of a replica", |scene| {
         scene.replica().kill();
         scene.replica().restart();

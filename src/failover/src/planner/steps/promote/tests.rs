@@ -42,6 +42,7 @@ impl Scene {
             check: Default::default(),
             gap_ms: None,
             cutoffs: BTreeMap::new(),
+            why: None,
         });
         let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(FailoverAttempt {

@@ -62,6 +62,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFailure, waited: DurationMs
         check: Default::default(),
         gap_ms: None,
         cutoffs: Default::default(),
+        why: None,
     });
     memory.attempt = Some(ATTEMPT);
     let order = SentOrder {
