@@ -18,6 +18,7 @@ mod losses;
 mod merges;
 mod operator;
 mod options;
+mod post_mortem;
 mod process;
 mod proxies;
 mod proxy_starts;
@@ -119,6 +120,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     }
     if lost.is_empty() {
         lost = judge.lost_confirmed(&run.fleet, &run.clients);
+        lost.extend(post_mortem::unexplained_switches(&run.fleet));
     }
     let late_ms = run.clients.pulse.take_ms();
     let Run { clients, mut tally, story, fleet, .. } = run;

@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, cfgserver, release, shown, wait_for, wait_until};
+use cfgserver_test_support::{
+    Cluster, FAILOVER, Group, Lab, Node, SOON, cfgserver, release, shown, wait_for, wait_until,
+};
 
 use super::drained::start;
 
@@ -22,7 +24,10 @@ impl Fleet {
         let mut group = Group { name: "orders".to_owned(), members };
         group.wait_all_follow(port);
         assert!(group.members[0].call(&["SET", "key", "kept"]).is_ok());
-        let mut fleet = Self { cluster: Cluster::start(lab, 3), group };
+        let mut cluster = Cluster::prepare(lab, 3);
+        cluster.nodes.iter_mut().for_each(Node::use_program_defaults);
+        cluster.start_all();
+        let mut fleet = Self { cluster, group };
         fleet.must(&["group", "add", "orders", &format!("{}:{port}", HOSTS[0])]);
         fleet.cluster.wait_healthy(&fleet.group);
         fleet.wait_ok();

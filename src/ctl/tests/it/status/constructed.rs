@@ -486,13 +486,13 @@ fn fleet_of(pools: &[(String, usize)]) -> FleetChange {
     change
 }
 
-/// What an instance says of itself. The third host of each zone is nearly full.
+/// What an instance says of itself. The third host of each zone is nearly full, and can evict a key.
 fn info(group: &Group, address: Address) -> String {
     let is_full = matches!(address.ip, IpAddr::V4(ip) if ip.octets()[2..] == [0, 3]);
     let used = if is_full { 12 * GIB } else { 6 * GIB };
     let mut text = format!(
         "# Server\r\nredis_version:7.0.15\r\nrun_id:{}\r\nuptime_in_seconds:1000\r\n# Memory\r\nused_memory:{used}\r\n\
-         total_system_memory:{}\r\nmaxmemory:{}\r\n# Replication\r\n",
+         total_system_memory:{}\r\nmaxmemory:{}\r\nmaxmemory_policy:volatile-lru\r\n# Replication\r\n",
         run_id(address),
         256 * GIB,
         12_800 * (GIB >> 10)
@@ -512,7 +512,7 @@ fn info(group: &Group, address: Address) -> String {
         .unwrap();
     }
     let replid = lineage(group.id).replid;
-    write!(text, "master_replid:{replid}\r\nmaster_repl_offset:5000\r\n# Keyspace\r\ndb0:keys=7,expires=0\r\n")
+    write!(text, "master_replid:{replid}\r\nmaster_repl_offset:5000\r\n# Keyspace\r\ndb0:keys=7,expires=1\r\n")
         .unwrap();
     text
 }

@@ -633,7 +633,7 @@ fn unprotected_nodes_are_a_problem_only_beside_protected_ones() {
 fn a_quorum_that_needs_the_node_of_a_drained_host_is_a_problem() {
     let mut fleet = fleet();
     fleet.set("orders-server001", Setting::Quorum(5));
-    fleet.drain("10.2.0.15");
+    fleet.drain("10.3.0.15");
     assert_eq!(kinds_and_names(&fleet), []);
     fleet.node.peers[3].down = true;
     let problem = ("quorum-too-high".into(), vec!["orders-server001".into()]);
