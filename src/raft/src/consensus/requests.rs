@@ -138,8 +138,8 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::Balance(balance) => !balance.check,
                     PlannedRequest::RegionSwitch(switch) => !switch.check,
                     PlannedRequest::RegionTakeover(takeover) => !takeover.check,
-                    PlannedRequest::Drain(drain) => !drain.check,
-                    PlannedRequest::Members(_) => true,
+                    // The dry run of a drain answers whether a host can be rebooted, so it is refused with the drain.
+                    PlannedRequest::Drain(_) | PlannedRequest::Members(_) => true,
                     PlannedRequest::RedisCluster(request) => !request.check,
                     PlannedRequest::Joined(request) => request.action != JoinedAction::Show,
                     PlannedRequest::CheckMembers(_) | PlannedRequest::Missing(_) | PlannedRequest::Status => false,
