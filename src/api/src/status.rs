@@ -8,6 +8,7 @@
 //!                     incidents      what fails clients or the next failover, with cause and remedy
 //!                     disputes       the majority's view, where the nodes differ
 //!                     down           what is known of an instance that is down
+//!                     downtime       for how long
 //!                     nodes          findings about nodes
 //!                     recent         recent incidents, possibly over
 //!                     self_check     problems that a node reports about itself
@@ -33,6 +34,7 @@ mod declared;
 mod disputes;
 mod document;
 mod down;
+mod downtime;
 mod drains;
 mod findings;
 mod gathered;
@@ -76,6 +78,7 @@ pub use document::{
     ColocatedGroupRow, Finding, FleetStatus, GroupCondition, GroupCounts, GroupHealth, GroupRow, Health, HostRow,
     MemoryUse, NodeRow, PoolRow, RegionRow, ReplicaShortage, SinceApply, SnapshotOrigin, TruncatedRows, ZoneRow,
 };
+pub use downtime::Downtime;
 pub use gathered::InstanceCounts;
 pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, ServerRow};
 pub use groups::{GroupFilter, GroupList, GroupStateFilter, ListedGroup};
@@ -136,6 +139,7 @@ impl<'a> StatusInput<'a> {
 
     pub(crate) fn source(&self) -> SnapshotOrigin {
         let cluster = self.state.header().cluster.as_ref();
+        let last_change = cluster.map(|_| self.state.header().now);
         SnapshotOrigin {
             cluster: cluster.map(ToString::to_string).unwrap_or_default(),
             time_ms: self.times.wall,
@@ -143,6 +147,7 @@ impl<'a> StatusInput<'a> {
             node: self.node.id,
             leader: self.node.leader,
             contact_ms: self.node.contact_ms,
+            stored_at_ms: if self.node.contact_ms.is_none() { last_change } else { None },
         }
     }
 }

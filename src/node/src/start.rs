@@ -413,6 +413,7 @@ fn reported_options(config: &ServeConfig) -> NodeOptions {
         accepts_tls: files.server.is_some(),
         has_ca: files.ca.is_some(),
         requires_client_certificates: files.auth_clients == AuthClients::Yes,
+        http_listen: config.http_listen,
     }
 }
 

@@ -25,6 +25,9 @@ pub struct SnapshotOrigin {
     /// Milliseconds since the node last had contact with the leader or, if it is the leader, with a
     /// majority; `None` if never.
     pub contact_ms: Option<DurationMs>,
+    /// While the node has had no such contact: when the state on its disk last changed, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_at_ms: Option<Timestamp>,
 }
 
 impl SnapshotOrigin {
@@ -148,6 +151,9 @@ pub struct NodeRow {
     pub contact_ms: Option<DurationMs>,
     /// The node's cfgserver version; empty until it reports one.
     pub version: String,
+    /// The `host:port` of the node's web UI; empty if it is not known, or if other hosts cannot reach it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub http_address: String,
 }
 
 /// The health of a group, ordered worst first.
@@ -229,6 +235,9 @@ pub struct GroupCondition {
     pub primary: String,
     /// How long the primary has been down, in milliseconds; `None` if it is not down.
     pub down_ms: Option<DurationMs>,
+    /// The outage began before the node could see it, so `down_ms` is a lower bound.
+    #[serde(skip_serializing_if = "is_default")]
+    pub never_seen_up: bool,
     /// Number of instances that hold the group's data, as observed by the node.
     pub copies: u64,
     /// Why the group is unhealthy; empty if it is healthy.
@@ -250,6 +259,9 @@ pub enum ReplicaShortage {
 pub struct PoolRow {
     pub name: String,
     pub servers: u64,
+    /// Number of groups behind the servers; `None` if each server has its own.
+    #[serde(rename = "groups", skip_serializing_if = "Option::is_none")]
+    pub shared_groups: Option<u64>,
     /// The servers by the health of their groups.
     #[serde(flatten)]
     pub groups: GroupCounts,
@@ -361,6 +373,9 @@ pub struct HostRow {
     pub unknown: u64,
     /// How long all instances have been down, in milliseconds; `None` while any responds.
     pub down_ms: Option<DurationMs>,
+    /// The outage began before the node could see it, so `down_ms` is a lower bound.
+    #[serde(skip_serializing_if = "is_default")]
+    pub never_seen_up: bool,
     /// Primaries that are up.
     pub primaries: u64,
     /// Replicas that are up.

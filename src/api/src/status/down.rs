@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::text::{format_duration, shell};
+use cfgserver_model::text::shell;
 use cfgserver_model::{Address, DurationMs, Group, InstanceInfo, LinkState, Role, Sighting, Verdict};
 
 use super::findings::finding;
-use super::{Finding, Kind, StatusInput, down_since};
+use super::{Downtime, Finding, Kind, StatusInput};
 
 /// A source that still has fresh acknowledgements this long after an instance's last reply has heard from it since.
 const STILL_LISTED_MS: DurationMs = 5_000;
@@ -55,7 +55,7 @@ fn acknowledges(group: &Group, replica: Address, source: &InstanceInfo) -> bool 
 pub(super) struct DownInstance<'a> {
     pub(super) address: Address,
     group: &'a Group,
-    down_ms: DurationMs,
+    downtime: Downtime,
     cause: DownCause,
 }
 
@@ -67,12 +67,12 @@ impl<'a> DownInstance<'a> {
         seen: &BTreeMap<Address, Sighting>,
     ) -> Option<Self> {
         let sighting = seen.get(&address)?;
-        let down_ms = sources.now.since(down_since(sighting)?);
+        let downtime = Downtime::of(sighting, sources.now)?;
         // An instance in protected mode counts as down, and is reported for that cause.
         if sighting.refusal().is_some() {
             return None;
         }
-        Some(Self { address, group, down_ms, cause: DownCause::of(group, address, seen) })
+        Some(Self { address, group, downtime, cause: DownCause::of(group, address, seen) })
     }
 
     fn describe(&self) -> String {
@@ -98,7 +98,7 @@ impl<'a> DownInstance<'a> {
             DownCause::NoSignOfLife if is_primary => ". Start it".to_owned(),
             DownCause::NoSignOfLife => format!(". Start it, or if it is gone for good: {remove}"),
         };
-        format!("down for {}: {role} of {}{rest}", format_duration(self.down_ms), group.name)
+        format!("down for {}: {role} of {}{rest}", self.downtime, group.name)
     }
 }
 

@@ -19,8 +19,8 @@ use super::hosts::{Host, Hosts};
 use super::incidents::{Incident, summarize};
 use super::write_refusals::{Refusal, by_code, refusing, write_refusals};
 use super::{
-    Finding, GroupCondition, GroupHealth, GroupRow, Kind, ReplicaShortage, StatusInput, Subject, credentials, disputes,
-    nodes, recent, regions,
+    Downtime, Finding, GroupCondition, GroupHealth, GroupRow, Kind, ReplicaShortage, StatusInput, Subject, credentials,
+    disputes, nodes, recent, regions,
 };
 use crate::status::order_authority;
 
@@ -443,7 +443,7 @@ fn with_health(groups: &[GroupRow], health: GroupHealth) -> Vec<&GroupRow> {
 fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
     let text = match groups.as_slice() {
         [row] => {
-            let since = row.condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+            let since = row.condition.downtime().map(|downtime| format!(" for {downtime}"));
             let verb = if since.is_some() { "has had" } else { "has" };
             format!("{verb} no primary{}: {}", since.unwrap_or_default(), row.condition.reason)
         }
@@ -495,19 +495,21 @@ fn hosts_down(sources: &StatusInput<'_>, hosts: &Hosts) -> Option<Finding> {
     let mut all = Host::default();
     down.iter().for_each(|(_, host)| all.merge(host));
     let (verb, its) = if down.len() == 1 { ("", "its") } else { ("are ", "their") };
-    let since = format_duration(sources.now.since(all.down_since));
+    let since = all.downtime(sources.now);
     let text = format!(
         "{verb}down for {since}: {}; {}. If that is for good: cfgserver replica remove GROUP HOST:PORT",
         count(all.instances, "instance"),
-        fate(&all, its)
+        fate(&all, its, since)
     );
     finding(Kind::HostDown, down.iter().map(|(ip, _)| ip), text)
 }
 
 /// Describes whether the primaries of down hosts failed over.
-fn fate(host: &Host, its: &str) -> String {
+fn fate(host: &Host, its: &str, downtime: Downtime) -> String {
     let within = format_duration(host.replaced_ms);
     match (host.replaced, host.lost) {
+        // Primaries may have failed over before this node could see it.
+        (0, 0) if downtime.never_seen_up => "no primary is there now".to_owned(),
         (0, 0) => "no primary was affected".to_owned(),
         (1, 0) => format!("{its} primary failed over in {within}"),
         (replaced, 0) => format!("{its} {replaced} primaries failed over in {within}"),

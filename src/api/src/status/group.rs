@@ -11,6 +11,7 @@ use cfgserver_state::sentinel::warnings;
 use serde::{Deserialize, Serialize};
 
 use super::confirmed_writes::{self, ConfirmedWrites};
+use super::downtime::never_seen_up;
 use super::incidents::unknown_replica;
 use super::judge::{assess, switchover_obstacle};
 use super::lag::{receives_writes, replication_lag, stalled_ms};
@@ -108,6 +109,9 @@ pub struct InstanceRow {
     pub silent_ms: Option<DurationMs>,
     /// How long the instance has been down, in milliseconds; `None` if it is not down.
     pub down_ms: Option<DurationMs>,
+    /// The outage began before the node could see it, so `down_ms` is a lower bound.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub never_seen_up: bool,
     /// Replication lag of a replica, in bytes; `None` if unknown.
     pub behind_bytes: Option<u64>,
     /// Replication lag of a replica, in milliseconds; `None` if unknown.
@@ -290,6 +294,7 @@ fn instance(
             _ => None,
         },
         down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
+        never_seen_up: sighting.is_some_and(never_seen_up),
         behind_bytes: lag.map(|lag| lag.bytes),
         behind_ms: lag.map(|lag| lag.ms),
         follows: receives_writes(group, address, seen),

@@ -21,7 +21,7 @@ const FOUND_MAX: usize = 200;
 /// Selects the groups of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupFilter {
-    /// A lower-case substring of the group's name, or of an instance's address or host name.
+    /// A lower-case substring of the group's name, of its name as a pool's server, or of an instance's address or host name.
     Text(String),
     /// Groups with an instance on one of these hosts.
     Hosts(BTreeSet<IpAddr>),
@@ -72,7 +72,7 @@ pub struct GroupList {
 pub struct ListedGroup {
     #[serde(flatten)]
     pub row: GroupRow,
-    /// The group's server names in the selected pool.
+    /// The group's server names in the selected pool, or those that a search has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
     /// The group's instances on the selected hosts.
@@ -123,8 +123,16 @@ pub(super) fn row(sources: &StatusInput<'_>, group: &Group) -> GroupRow {
 
 fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Option<ListedGroup> {
     let pools = sources.state.pools_of(&group.name);
+    let servers = match shared {
+        GroupFilter::Pool(name) if pools.contains(name) => server_names(sources.state, name, group).collect(),
+        GroupFilter::Text(text) if !text.is_empty() => {
+            let names = pools.iter().flat_map(|pool| server_names(sources.state, pool, group));
+            names.filter(|name| name.to_lowercase().contains(text)).collect()
+        }
+        _ => Vec::new(),
+    };
     let is_listed = match shared {
-        GroupFilter::Text(text) => has_text(group, text),
+        GroupFilter::Text(text) => has_text(group, text) || !servers.is_empty(),
         GroupFilter::Hosts(hosts) => group.members.keys().any(|address| hosts.contains(&address.ip)),
         GroupFilter::Pool(pool) => pools.contains(pool),
         GroupFilter::Only(GroupStateFilter::NoPool) => pools.is_empty(),
@@ -144,17 +152,14 @@ fn listed(sources: &StatusInput<'_>, group: &Group, shared: &GroupFilter) -> Opt
         }
         GroupFilter::Text(_) | GroupFilter::Pool(_) | GroupFilter::Only(_) => Vec::new(),
     };
-    let servers = match shared {
-        GroupFilter::Pool(name) => {
-            let pool = sources.state.pool(name.as_str());
-            let servers = pool.into_iter().flat_map(|pool| &pool.config.servers);
-            let own = servers.filter(|server| server.group == group.name);
-            own.map(|server| server.name.to_string()).collect()
-        }
-        GroupFilter::Text(_) | GroupFilter::Hosts(_) | GroupFilter::Only(_) => Vec::new(),
-    };
     let problems = findings::of_group(sources, group, &seen, &condition);
     Some(ListedGroup { row: GroupRow::new(sources, group, condition, &problems), servers, instances, load: None })
+}
+
+/// Returns the names of a pool's servers that a group backs.
+fn server_names(state: &State, pool: &PoolName, group: &Group) -> impl Iterator<Item = String> {
+    let servers = state.pool(pool.as_str()).into_iter().flat_map(|pool| &pool.config.servers);
+    servers.filter(|server| server.group == group.name).map(|server| server.name.to_string())
 }
 
 fn has_text(group: &Group, text: &str) -> bool {

@@ -9,7 +9,8 @@ use cfgserver_model::{
 };
 
 use super::down::DownCause;
-use super::{MemoryUse, StatusInput, down_since};
+use super::downtime::never_seen_up;
+use super::{Downtime, MemoryUse, StatusInput, down_since};
 
 #[derive(Debug, Default)]
 pub(super) struct Hosts(Vec<(IpAddr, Host)>);
@@ -62,6 +63,7 @@ impl HostContributions {
                 }
                 (None, Some(ms)) => {
                     (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
+                    part.never_seen_up = u64::from(Downtime::of_cluster_node(node, ms).never_seen_up);
                     let led = node.last.as_ref().is_some_and(|last| !last.view.own.slots.is_empty());
                     let successor = node.shard.and_then(|shard| picture.primary(shard));
                     if let Some((_, successor)) = successor.filter(|_| led && !is_primary) {
@@ -101,7 +103,9 @@ pub(super) struct Host {
     /// Instances for which this node has no verdict yet.
     pub(super) unknown: u64,
     /// When the most recent instance went down.
-    pub(super) down_since: Instant,
+    down_since: Instant,
+    /// Instances that were down before this node could see it.
+    never_seen_up: u64,
     /// Primaries that are up.
     pub(super) primaries: u64,
     /// Replicas that are up.
@@ -133,6 +137,11 @@ impl Host {
         self.is_unreachable() && self.instances > 1 && !self.shows_life
     }
 
+    /// Returns the time since the most recent instance went down.
+    pub(super) fn downtime(&self, now: Instant) -> Downtime {
+        Downtime { ms: now.since(self.down_since), never_seen_up: self.never_seen_up == self.down }
+    }
+
     pub(super) fn memory(&self) -> MemoryUse {
         let allowed = if self.has_unlimited { self.installed } else { self.allowed };
         let memory_limit = match self.installed {
@@ -148,6 +157,7 @@ impl Host {
         self.down += other.down;
         self.unknown += other.unknown;
         self.down_since = self.down_since.max(other.down_since);
+        self.never_seen_up += other.never_seen_up;
         self.primaries += other.primaries;
         self.replicas += other.replicas;
         self.replaced += other.replaced;
@@ -175,6 +185,7 @@ impl Host {
         if let Some(since) = sighting.and_then(down_since) {
             part.down = 1;
             part.down_since = since;
+            part.never_seen_up = u64::from(sighting.is_some_and(never_seen_up));
             part.lost = u64::from(is_primary);
         }
         let Some(sighting) = sighting.filter(|sighting| sighting.verdict == Verdict::Up) else {

@@ -12,6 +12,7 @@ use cfgserver_model::text::{count, format_duration, shell};
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
 
+use super::downtime::never_seen_up;
 use super::suspects::PrimaryTrouble;
 use super::{
     Finding, GroupCondition, GroupHealth, GroupRow, LastSwitch, ReplicaShortage, StatusInput, down_since, nodes,
@@ -155,6 +156,7 @@ fn describe(
         health,
         primary: group.primary.to_string(),
         down_ms: primary.and_then(down_since).map(|since| sources.now.since(since)),
+        never_seen_up: primary.is_some_and(never_seen_up),
         copies: primary_has + selection.replicas_with_data,
         reason,
         shortage,

@@ -85,6 +85,9 @@ pub struct ClusterNodeRow {
     pub state: InstanceState,
     /// How long the node has been unresponsive, in milliseconds; `None` while it responds.
     pub down_ms: Option<DurationMs>,
+    /// The outage began before the node could see it, so `down_ms` is a lower bound.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub never_seen_up: bool,
     /// The node is a replica that has its primary's data and receives its writes.
     pub in_sync: bool,
     pub slots: u64,
@@ -173,6 +176,7 @@ fn node_row(
             NodeReachability::Unreachable(_) => InstanceState::Unknown,
         },
         down_ms: node.unreachable_ms(),
+        never_seen_up: node.unreachable_ms().is_some_and(|ms| super::Downtime::of_cluster_node(node, ms).never_seen_up),
         in_sync: primary.is_some_and(|(_, primary)| match primary.presence {
             NodeReachability::Up | NodeReachability::Down(_) => node.is_in_sync_with(primary),
             NodeReachability::Unknown(_) | NodeReachability::Unreachable(_) => {

@@ -191,9 +191,21 @@ fn nodes(sources: &StatusInput<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
             drained: is_drained(sources, node),
             contact_ms: peer.and_then(|peer| peer.contact_ms),
             version: sources.node.release_of(*id).as_ref().map(ToString::to_string).unwrap_or_default(),
+            http_address: http_address(sources, *id, node).unwrap_or_default(),
         }
     };
     sources.state.nodes().iter().map(row).collect()
+}
+
+/// Returns where a client that reaches a node finds its web UI.
+fn http_address(sources: &StatusInput<'_>, id: NodeId, node: &Node) -> Option<String> {
+    let listen = sources.node.node_options.get(&id)?.http_listen?;
+    if listen.ip().is_unspecified() {
+        let (host, _) = node.address.rsplit_once(':')?;
+        return Some(format!("{host}:{}", listen.port()));
+    }
+    let is_local = node.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    (is_local || !listen.ip().is_loopback()).then(|| listen.to_string())
 }
 
 /// Returns the pool rows, those with problems first.
@@ -207,9 +219,13 @@ fn pools(state: &State, health: &[(&Group, GroupHealth)]) -> Vec<PoolRow> {
         for server in &pool.config.servers {
             groups.add(health_of(&server.group));
         }
+        let servers = pool.config.servers.len() as u64;
+        let distinct: BTreeSet<&GroupName> = pool.config.servers.iter().map(|server| &server.group).collect();
+        let distinct = distinct.len() as u64;
         PoolRow {
             name: pool.name.to_string(),
-            servers: pool.config.servers.len() as u64,
+            servers,
+            shared_groups: (distinct < servers).then_some(distinct),
             groups,
             requests_limit: pool.config.requests_per_second,
             ..PoolRow::default()
@@ -254,7 +270,8 @@ fn host_rows(sources: &StatusInput<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec
         drained: sources.state.is_drained(*ip),
         down: host.down,
         unknown: host.unknown,
-        down_ms: host.is_unreachable().then(|| sources.now.since(host.down_since)),
+        down_ms: host.is_unreachable().then(|| host.downtime(sources.now).ms),
+        never_seen_up: host.is_unreachable() && host.downtime(sources.now).never_seen_up,
         primaries: host.primaries,
         replicas: host.replicas,
         memory: host.memory(),

@@ -457,7 +457,7 @@ impl FailoverOptions {
             let has_none = group.condition.health == GroupHealth::NoPrimary;
             return has_none.then(|| format!("clients have no primary ({})", group.condition.reason));
         }
-        let since = primary.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+        let since = primary.downtime().map(|downtime| format!(" for {downtime}"));
         Some(format!("{} is down{}", primary.address, since.unwrap_or_default()))
     }
 }

@@ -74,7 +74,7 @@ impl GroupVerdict {
         } else if let Some(paused) = status.problems.iter().find(|problem| problem.kind == Kind::PrimaryPaused) {
             (Bad.paint("PAUSED"), paused.brief.clone())
         } else if condition.health != GroupHealth::Ok && !is_refusal_worse {
-            let since = condition.down_ms.map(|ms| format!(" for {}", format_duration(ms)));
+            let since = condition.downtime().map(|downtime| format!(" for {downtime}"));
             let (tone, label) = health_label(condition.health);
             let word = tone.paint(&label.to_uppercase()) + &since.unwrap_or_default();
             (word, condition.reason.clone())
@@ -223,7 +223,7 @@ pub(super) fn state(row: &InstanceRow) -> String {
     let answers = match row.state {
         InstanceState::Up if row.is_out_of_service => Bad.paint("not serving"),
         InstanceState::Up => Good.paint("up"),
-        InstanceState::Down => down_for(row.down_ms.unwrap_or_default()),
+        InstanceState::Down => down_for(row.downtime().unwrap_or_default()),
         InstanceState::Refuses => "rejects the node's credentials, or has too many clients".to_owned(),
         InstanceState::Unknown => "not seen yet".to_owned(),
     };

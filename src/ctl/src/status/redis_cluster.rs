@@ -56,9 +56,9 @@ fn nodes(rows: &[ClusterNodeRow], detail: PlanDetail) -> String {
         (false, Some(_)) => "replica",
         (false, None) => "-",
     };
-    let state = |row: &ClusterNodeRow| match (row.state, row.down_ms) {
-        (InstanceState::Down, Some(ms)) => format!("{} {}", Bad.paint("down"), format_duration(ms)),
-        (_, Some(ms)) => format!("{} {}", Bad.paint("unreachable"), format_duration(ms)),
+    let state = |row: &ClusterNodeRow| match (row.state, row.downtime()) {
+        (InstanceState::Down, Some(downtime)) => format!("{} {downtime}", Bad.paint("down")),
+        (_, Some(downtime)) => format!("{} {downtime}", Bad.paint("unreachable")),
         (InstanceState::Up, _) if row.in_sync => Good.paint("in sync"),
         (InstanceState::Up, _) if !row.is_primary && row.shard.is_some() => Warning.paint("not in sync"),
         (InstanceState::Up, _) => Good.paint("up"),

@@ -6,8 +6,8 @@
 use std::fmt::Write;
 
 use cfgserver_api::status::{
-    ColocatedGroupRow, Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, Kind, NodeRow, PoolRow,
-    ProxyRow, RegionRow, ReplicaRow, ReplicationState, SinceApply, Subject, ZoneRow,
+    ColocatedGroupRow, Downtime, Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, Kind, NodeRow,
+    PoolRow, ProxyRow, RegionRow, ReplicaRow, ReplicationState, SinceApply, Subject, ZoneRow,
 };
 use cfgserver_client::terminal::unless_zero;
 use cfgserver_maintenance::planned_work::pause_notice;
@@ -242,8 +242,8 @@ fn hosts(status: &FleetStatus, detail: PlanDetail) -> String {
         ("DOWN", ColumnAlign::Right, &|host| host.down.to_string()),
         ("PRIMARIES", ColumnAlign::Right, &|host| host.primaries.to_string()),
         ("REPLICAS", ColumnAlign::Right, &|host| host.replicas.to_string()),
-        ("MEMORY", ColumnAlign::Left, &|host| match host.down_ms {
-            Some(ms) => down_for(ms),
+        ("MEMORY", ColumnAlign::Left, &|host| match host.downtime() {
+            Some(downtime) => down_for(downtime),
             None => memory(&host.memory),
         }),
         ("USED", ColumnAlign::Right, &|host| match host.memory.memory_limit {
@@ -264,7 +264,7 @@ fn nodes(status: &FleetStatus) -> String {
         ("VERSION", ColumnAlign::Left, &|node| node.version.clone()),
         ("STATE", ColumnAlign::Left, &|node| {
             let state = match (node.down, node.contact_ms) {
-                (true, Some(ms)) => down_for(ms),
+                (true, Some(ms)) => down_for(Downtime { ms, never_seen_up: false }),
                 (true, None) => Bad.paint("down"),
                 (false, _) if status.source.leader == Some(node.id) => Good.paint("leader"),
                 (false, _) => Good.paint("up"),
@@ -387,8 +387,8 @@ fn one_place(status: &FleetStatus, detail: PlanDetail) -> String {
     table(columns, &status.one_place, detail, ROWS_ALONE, "--full", left_out)
 }
 
-pub(super) fn down_for(ms: DurationMs) -> String {
-    format!("{} for {}", Bad.paint("down"), format_duration(ms))
+pub(super) fn down_for(downtime: Downtime) -> String {
+    format!("{} for {downtime}", Bad.paint("down"))
 }
 
 pub(super) fn health_label(health: GroupHealth) -> (Tone, &'static str) {

@@ -11,7 +11,7 @@ use cfgserver_redis_cluster::{
 
 use super::places;
 use crate::status::drains::is_downtime_expected;
-use crate::status::{Finding, Kind, StatusInput};
+use crate::status::{Downtime, Finding, Kind, StatusInput};
 
 /// How long all nodes must be unresponsive before that is reported. No reachable node is left to
 /// confirm that the others are down.
@@ -97,19 +97,22 @@ impl Findings<'_> {
                     );
                     self.problem(Kind::ClusterNodeUnknown, what, text);
                 }
-                NodeReachability::Unreachable(ms) if is_any_up => {
-                    self.note(Kind::ClusterNodeSilent, what, format!("has not replied for {}", format_duration(*ms)))
-                }
+                NodeReachability::Unreachable(ms) if is_any_up => self.note(
+                    Kind::ClusterNodeSilent,
+                    what,
+                    format!("has not replied for {}", Downtime::of_cluster_node(node, *ms)),
+                ),
                 NodeReachability::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
                     self.note(
                         Kind::ClusterNodeDrained,
                         what,
-                        format!("down for {}: its host is drained", format_duration(*ms)),
+                        format!("down for {}: its host is drained", Downtime::of_cluster_node(node, *ms)),
                     );
                 }
                 NodeReachability::Down(ms) if !picture.is_primary(id) => {
                     let role = node.shard.map_or("in no shard".to_owned(), |shard| format!("replica of shard {shard}"));
-                    let text = format!("down for {}: {role}{}", format_duration(*ms), self.fate(id, node));
+                    let text =
+                        format!("down for {}: {role}{}", Downtime::of_cluster_node(node, *ms), self.fate(id, node));
                     self.problem(Kind::ClusterNodeDown, what, text);
                 }
                 NodeReachability::Up
@@ -191,7 +194,7 @@ impl Findings<'_> {
             let text = format!(
                 "has no primary: {} has been down for {}, {unserved} not served; {fate}",
                 primary.address,
-                format_duration(ms)
+                Downtime::of_cluster_node(primary, ms)
             );
             return self.problem(Kind::ClusterPrimaryDown, what, text);
         }
