@@ -1,11 +1,17 @@
 //! The page for browsers: real nodes and real Redis, read in a real Chromium.
 
 mod browser;
+mod commands;
+mod console;
+mod facts;
 mod figures;
 mod incidents;
 mod map;
+mod old_data;
+mod phone;
 mod served;
 mod table;
+mod verdicts;
 
 use browser::Browser;
 use cfgserver_test_support::{Cluster, Lab, SOON, wait_until};

@@ -16,11 +16,12 @@ macro_rules! files {
 
 const FILES: &[(&str, Format, &str)] = files! {
     Style "style.css" Style "console.css" Style "map.css"
-    Script "advice.js" Script "details.js" Script "elements.js" Script "findings.js" Script "fleet.js"
+    Script "advice.js" Script "commands.js" Script "details.js" Script "elements.js" Script "findings.js" Script "fleet.js"
     Script "headline.js" Script "history.js" Script "load.js" Script "main.js" Script "map.js"
     Script "map_cells.js" Script "map_input.js" Script "map_layout.js" Script "map_lines.js" Script "map_model.js"
     Script "node.js" Script "panel.js" Script "redis_clusters.js" Script "strip.js" Script "urgent.js"
     Script "groups.js" Script "incidents.js" Script "joined.js" Script "proxies.js" Script "words.js"
+    Script "freshness.js" Script "reboot.js"
 };
 
 /// Security headers: no external resources, no inline scripts or styles, no framing. `Vary` is set

@@ -65,7 +65,7 @@ impl NodePage {
 /metrics              Prometheus metrics
 /v1/status            problems, pools, zones, hosts, proxies and nodes; ?rows=N limits each list
 /v1/status/GROUP      details of one group or Redis Cluster
-/v1/find/TEXT         groups whose name or instance address contains TEXT
+/v1/find/TEXT         groups whose name, server name or instance address contains TEXT
 /v1/hosts/HOST        the groups and instances of a host
 /v1/pools/POOL        the groups of a pool
 /v1/map               the location of every instance, and moves in progress; ?since=PICTURE
@@ -74,7 +74,7 @@ impl NodePage {
 /v1/history/OBJECT    the history of one group, pool, user, node, host or instance
 /v1/changes           pending maintenance operations
 /v1/changes/GROUP     pending maintenance operations of one group
-/v1/drain/HOST        whether a host can be rebooted: what would move, and any blockers
+/v1/drain/HOST        whether a host can be rebooted: what would move, and any blockers; ?until-undrain=yes
 /v1/groups/STATE      the groups in a state: no-primary, one-copy, unknown, or no-pool
 /manual/trouble       the troubleshooting guide
 /                     in a browser: the web UI";
@@ -89,7 +89,7 @@ impl Route {
         Self::find(target).map_err(|response| response.formatted_for(target))
     }
 
-    /// Adds the lines that `cfgserver drain --dry-run` prints to the leader's plan.
+    /// Adds the lines that `cfgserver drain` would print now to the leader's plan: its refusal, or its summary.
     pub fn describe_drain(reply: Reply) -> Reply {
         // The cause is the same, but this error maps to HTTP 403, so a browser shows no login prompt.
         if reply == Reply::error(errors::PROTECTED) {
@@ -97,7 +97,9 @@ impl Route {
         }
         let Reply::Bulk(text) = &reply else { return reply };
         let Ok(mut plan) = serde_json::from_slice::<DrainPlan>(text) else { return reply };
-        plan.lines = if plan.refused.is_empty() { plan.summary() } else { plan.refusal() };
+        let mut started = plan.clone();
+        started.refuse_if_on_hold();
+        plan.lines = if started.refused.is_empty() { started.summary() } else { started.refusal() };
         serde_json::to_vec(&plan).map_or(reply, Reply::bulk)
     }
 
@@ -127,7 +129,11 @@ impl Route {
             [b"v1", b"groups", state] => vec![b"CFG", b"STATUS", b"ONLY", state],
             // CHECK comes first: a host named like an option, such as `reason`, would consume it as its value.
             [b"v1", b"drain", host] => {
-                let words: [&[u8]; 6] = [b"CFG", b"DRAIN", b"CHECK", b"FOR", b"1h", host];
+                let mut words: Vec<&[u8]> = vec![b"CFG", b"DRAIN", b"CHECK", b"FOR", b"1h"];
+                if value_in(query, "until-undrain")?.is_some_and(|value| value == "yes") {
+                    words.push(b"UNTIL-UNDRAIN");
+                }
+                words.push(host);
                 return Ok(Self::Drain(request(&words)));
             }
             [b"v1", b"changes"] => vec![b"CFG", b"CHANGES", b"JSON"],

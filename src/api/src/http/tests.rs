@@ -138,6 +138,8 @@ fn a_path_is_a_request_of_a_client() {
     // The request stays a dry run even if the host is named like an option.
     let Ok(Route::Drain(request)) = Route::resolve("/v1/drain/partly") else { panic!("no drain") };
     assert_eq!(request.0.join(&b' '), b"CFG DRAIN CHECK FOR 1h partly");
+    let Ok(Route::Drain(request)) = Route::resolve("/v1/drain?host=h&until-undrain=yes") else { panic!("no drain") };
+    assert_eq!(request.0.join(&b' '), b"CFG DRAIN CHECK FOR 1h UNTIL-UNDRAIN h");
     for target in ["/v1/load?colour=red", "/v1/status?rows=all"] {
         assert!(Route::resolve(target).is_err(), "{target}");
     }

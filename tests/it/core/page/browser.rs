@@ -7,6 +7,9 @@ use std::process::Command;
 use cfgserver_test_support::{Lab, Process, SOON, has_program, wait_until};
 use serde_json::{Value as Json, json};
 
+/// A name of the loopback address. Unlike there, a page at this name is no secure context for the browser.
+pub(super) const REMOTE_NAME: &str = "nodes.test";
+
 /// A browser with one tab. It ends with the test.
 pub(super) struct Browser {
     port: u16,
@@ -38,9 +41,11 @@ impl Browser {
             "--disable-background-networking",
             "--disable-component-update",
             "--disable-sync",
+            "--no-proxy-server",
         ]
         .map(str::to_owned)
         .into();
+        arguments.push(format!("--host-resolver-rules=MAP {REMOTE_NAME} 127.0.0.1"));
         let profile = lab.folder().join("browser");
         arguments.push(format!("--user-data-dir={}", profile.display()));
         if rustix::process::geteuid().is_root() {
@@ -72,6 +77,19 @@ impl Browser {
     pub(super) fn text(&self) -> String {
         let text = self.run("return document.body.innerText");
         text.as_str().unwrap_or_default().to_owned()
+    }
+
+    /// The texts of the visible elements that a selector finds.
+    pub(super) fn texts(&self, selector: &str) -> Vec<String> {
+        let all = format!("[...document.querySelectorAll({})]", json!(selector));
+        let texts =
+            self.run(&format!("return {all}.filter((one) => one.checkVisibility()).map((one) => one.innerText)"));
+        serde_json::from_value(texts).unwrap()
+    }
+
+    /// Goes to a view of the page, such as `host/10.0.0.1`.
+    pub(super) fn show(&self, view: &str) {
+        self.run(&format!("location.hash = {}", json!(view)));
     }
 
     /// Waits until the page shows a text.

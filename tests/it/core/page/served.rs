@@ -47,7 +47,7 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     show(json!({"problems": [waiting]}), served);
     let line = browser.run("return document.querySelector('#urgent li').textContent");
     assert!(
-        line.as_str().unwrap().contains("it is offTo let them run: cfgserver maintenance resume --node "),
+        line.as_str().unwrap().contains("it is off. Enable it with: cfgserver maintenance resume --node "),
         "{line}"
     );
 
@@ -62,6 +62,17 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
         "Read replicas",
         "10.1.0.3:6379",
     ]);
+
+    // Only a recent report is green, and a phone shows its age too.
+    browser.resize(390, 844);
+    for (silent_ms, level, age) in [(30, "good", "30 ms"), (45_000, "dim", "45 s")] {
+        let proxy = json!({"address": PROXY, "state": "runs", "node": 1, "silent-ms": silent_ms, "pools": []});
+        show(json!({"problems": [harmless], "proxies": [proxy]}), served);
+        browser.wait_for(&format!("runs, reported {age} ago"));
+        browser.wait_true(&format!(
+            "[...document.querySelectorAll('.state.{level}')].some((one) => one.innerText === 'runs')"
+        ));
+    }
 }
 
 #[test]

@@ -1,13 +1,13 @@
 // One group, one host, one pool, and what a search finds.
 
-import { commands, shellLine } from './advice.js';
+import { commands, withNode } from './commands.js';
 import { h, link, missing, section, state, table } from './elements.js';
-import { drainProgress, hostTable, memory } from './fleet.js';
+import { hostTable, memory } from './fleet.js';
 import { groupTable, health, isSuspect, lastSwitch } from './groups.js';
 import { history, timeline } from './history.js';
 import { proxiesOfPool } from './proxies.js';
 import { redisCluster } from './redis_clusters.js';
-import { count, hostOf, lag, span } from './words.js';
+import { downtime, hostOf, lag, poolSize } from './words.js';
 
 // So many of the changes at one mark of the strip are read.
 export const CHANGES_MAX = 500;
@@ -18,7 +18,6 @@ export const about = {
   group: path('status', 'group'),
   past: (name) => `${path('history', 'object')(name)}&count=50`,
   host: path('hosts', 'host'),
-  drain: path('drain', 'host'),
   pool: path('pools', 'pool'),
   text: path('find', 'text'),
   load: (kind, name) => (kind === 'fleet' ? 'v1/load' : path('load', kind)(name)),
@@ -45,44 +44,43 @@ const TASKS = [
 export function group(answers, now, name) {
   const answer = answers.get(about.group(name));
   const one = answer?.value;
-  if (!one) return [title('Group', name), answer?.status === 404 ? h('p', null, 'There is no such group.') : missing(answer)];
+  if (!one) return [title('Group', name), missing(answer)];
   // Groups and Redis Clusters share their names.
   if (one['redis-cluster']) return redisCluster(one, answers.get(about.past(name)), now);
   const servers = one.servers.map((row) =>
     h('li', { key: `${row.pool} ${row.server}` }, row.server, ' of pool ', link('pool', row.pool)),
   );
   const past = answers.get(about.past(name));
-  const status = answers.get('v1/status')?.value;
   const problems = one.problems.filter(({ text }) => !one.reason || !text.endsWith(one.reason));
   const warnings = one.warnings.filter((warning) => !problems.some(({ text }) => text.includes(warning)));
   const switches = past?.value?.filter((record) => record.what.switched).reverse() ?? [];
   const changes = past?.value ? { value: past.value.filter((record) => record.what.changed) } : past;
   return [
     title('Group', name, ' ', health(one)),
-    one.reason && h('p', null, one.reason),
-    problems.map(({ what, text }) => h('p', { key: `${what} ${text}` }, h('b', { class: 'mark' }, '!'), ` ${what} ${text}`)),
-    (one.notes ?? []).map((text) => h('p', { key: text }, text)),
-    warnings.map((text) => h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` ${text}`)),
+    one.reason && h('p', null, withNode(one.reason)),
+    problems.map(({ what, text }) => h('p', { key: `${what} ${text}` }, h('b', { class: 'mark' }, '!'), ` ${what} ${withNode(text)}`)),
+    (one.notes ?? []).map((text) => h('p', { key: text }, withNode(text))),
+    warnings.map((text) => h('p', { key: text }, h('b', { class: 'mark' }, '!'), ` ${withNode(text)}`)),
     section('Instances', instances(one.instances.map((row) => [row.address, row]))),
     section(
       'Failover',
       h(
         'ul',
         null,
-        (one.explained ?? []).map((line) => h('li', null, line)),
+        (one.explained ?? []).map((line) => h('li', null, withNode(line))),
       ),
     ),
     section(
       'Recent failovers',
       past?.value
         ? switches.length > 0
-          ? switches.map((record) => timeline(record, now, one['down-after-ms']))
+          ? switches.map((record) => timeline(record, now))
           : h('p', { class: 'dim' }, 'None recorded.')
         : (lastSwitch(one, now) ?? missing(past)),
     ),
     section('Pools', servers.length > 0 ? h('ul', null, servers) : h('p', { class: 'dim' }, 'No pool uses it.')),
     section('Changes', history(changes, now, name)),
-    status && section('Commands', commands(status, TASKS.map(([words, command, ...more]) => [words, command, name, ...more]))),
+    section('Commands', commands(TASKS.map(([words, command, ...more]) => [words, command, name, ...more]))),
   ];
 }
 
@@ -105,10 +103,10 @@ function instances(rows) {
   };
   const fit = (row) => {
     if (row['is-primary'] || row.state !== 'up') return null;
-    return row.unfit ? part(state('warn', 'ineligible for promotion'), ` ${row.unfit}`) : part('eligible for promotion');
+    return row.unfit ? part(state('warn', 'ineligible for promotion'), ` ${withNode(row.unfit)}`) : part('eligible for promotion');
   };
   const reachability = (row) => {
-    if (row.state === 'down') return state('bad', `down for ${span(row['down-ms'] ?? 0)}`);
+    if (row.state === 'down') return state('bad', `down for ${downtime(row)}`);
     if (isSuspect(row.address)) return state('warn', 'not replying');
     return row['is-out-of-service'] ? state('bad', 'not serving') : state(...ANSWERS[row.state]);
   };
@@ -130,12 +128,12 @@ function instances(rows) {
       row['last-error'] && part(h('span', { class: 'dim' }, `last error: ${row['last-error']}`)),
     ],
     row.state === 'up' ? memory(row) : '',
-    row.keys ?? '',
+    row.state === 'up' ? (row.keys ?? '') : '',
     row.version,
   ];
   return table(
     hasGroups ? 'host-instances' : 'instances',
-    [['Instance', 'address'], ['State'], ['Memory'], ['Keys', 'number wide'], ['Redis', 'wide']],
+    [['Instance', 'address'], ['State'], ['Memory', 'memory'], ['Keys', 'number wide'], ['Redis', 'wide']],
     rows.map(cells),
     ROWS,
   );
@@ -144,32 +142,17 @@ function instances(rows) {
 export function host(answers, now, name) {
   const row = answers.get('v1/status')?.value?.hosts.find((one) => one.host === name);
   const answer = answers.get(about.host(name));
-  const drain = answers.get('v1/changes')?.value?.drains.find((one) => one.host === name);
   const list = answer?.value;
   const rows = (list?.groups ?? []).flatMap((group) => group.instances.map((one) => [one.address, one, group.name]));
   rows.sort(([, one], [, other]) => other['is-primary'] - one['is-primary']);
   return [
     title('Host', name),
     row && hostTable('host', [row]),
-    drain
-      ? section('Drain', h('p', null, name, ' ', drainProgress(drain, now)))
-      : section('Can it be rebooted?', plan(answers.get(about.drain(name)))),
     section(
       'Instances',
       list ? (rows.length > 0 ? instances(rows) : h('p', { class: 'dim' }, 'No known instances on this host.')) : missing(answer),
     ),
-  ];
-}
-
-// What `cfgserver drain HOST --check` shows.
-function plan(answer) {
-  const plan = answer?.value;
-  if (!plan) return missing(answer);
-  const isRefused = plan.refused.length > 0;
-  return [
-    h('p', null, isRefused ? state('bad', 'not now') : state('good', 'yes, after a drain')),
-    h('pre', null, plan.lines.join('\n')),
-    !isRefused && h('p', { class: 'dim' }, `To move its primaries away first: ${shellLine(['drain'], plan.hosts, ['--for', '1h', '--until-undrain'])}`),
+    section('Recent changes and failovers', history(answers.get(about.past(name)), now)),
   ];
 }
 
@@ -216,7 +199,7 @@ export function only(answers, now, state) {
   ];
 }
 
-// What the search has found, as [kind, name]; null while the node has not answered.
+// What the search has found, as [kind, name, servers]; null while the node has not answered.
 export function matches(answers, text) {
   const groups = answers.get(about.text(text))?.value?.groups;
   const status = answers.get('v1/status')?.value;
@@ -228,7 +211,7 @@ export function matches(answers, text) {
     ...status.zones.filter((row) => row.name && has(row.name)).map((row) => ['zone', row.name]),
     ...(status.regions ?? []).filter((row) => row.name && has(row.name)).map((row) => ['region', row.name]),
     ...(status['redis-clusters'] ?? []).filter((row) => has(row.name)).map((row) => ['group', row.name]),
-    ...groups.map((row) => ['group', row.name]),
+    ...groups.map((row) => ['group', row.name, row.servers]),
   ];
 }
 
@@ -247,7 +230,7 @@ export function find(answers, now, text) {
         h(
           'ul',
           null,
-          pools.map((row) => h('li', { key: row.name }, link('pool', row.name), ` ${count(row.servers, 'group')}`)),
+          pools.map((row) => h('li', { key: row.name }, link('pool', row.name), ` ${poolSize(row)}`)),
         ),
       ),
     hosts.length > 0 && section('Hosts', hostTable('found-hosts', hosts)),

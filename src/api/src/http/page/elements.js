@@ -1,7 +1,7 @@
 // Draws the page. Text is only ever set as text. What has not changed stays in place: so does the reading position, the
 // selection, and what is unfolded.
 
-import { ago, local, utc } from './words.js';
+import { ago, local, timeOfDay, utc } from './words.js';
 
 const SVG = 'http://www.w3.org/2000/svg';
 
@@ -109,7 +109,7 @@ export function begin(key, rows, few, leftOut = 0) {
   ];
 }
 
-// A table. Columns are [title, class]: `number`, or `wide` for what a phone has no room for. A row is [key, ...cells]. A column
+// A table. Columns are [title, class]: `number`, `memory`, or `wide` for what a phone has no room for. A row is [key, ...cells]. A column
 // in which nothing stands is left out.
 export function table(key, allColumns, allRows, few, leftOut) {
   const isUsed = allColumns.map((_, at) => allRows.some((row) => row[at + 1] !== ''));
@@ -133,8 +133,9 @@ export const link = (kind, name, shown = name) => h('a', { href: `#${kind}/${enc
 // A state has a mark and a word: its colour says nothing alone.
 export const state = (level, ...words) => h('span', { class: `state ${level}` }, words);
 
+// `02:41:07 UTC (2 min ago)`
 export const time = (at, now) =>
-  h('time', { datetime: new Date(at).toISOString(), title: `${utc(at)}${local(at)}` }, ago(now - at));
+  h('time', { datetime: new Date(at).toISOString(), title: `${utc(at)}${local(at)}` }, `${timeOfDay(at, now)} (${ago(now - at)})`);
 
 // Why a part of the page is empty.
 export function missing(answer) {

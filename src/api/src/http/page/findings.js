@@ -1,6 +1,7 @@
 // One problem or note as a line, with links to what it is about.
 
-import { advice, commandLine, copyable, hasAdvice, isSuffered, manual, rowOf, shellLine } from './advice.js';
+import { advice, hasAdvice, isSuffered, manual, rowOf } from './advice.js';
+import { commandLine, copyable, shellLine, withNode } from './commands.js';
 import { begin, fold, h, link } from './elements.js';
 import { hostOf } from './words.js';
 
@@ -9,7 +10,7 @@ function subjects(status, { kind, names = [] }) {
   const { subject } = rowOf({ kind });
   if (subject.unhealthy) {
     const rows = status.attention.filter((row) => row.health === subject.unhealthy);
-    return rows.map((row) => [row.name, link('group', row.name), row.reason]);
+    return rows.map((row) => [row.name, link('group', row.name), withNode(row.reason)]);
   }
   switch (subject) {
     case 'redis-cluster':
@@ -50,35 +51,42 @@ function line(key, one, about, text) {
 // The names are here: no command has to be typed for them.
 const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
 
-// Drops a last sentence that only introduced a command, such as `Enable it with`.
-const withoutLeadIn = (text) => text.replace(/[.;] [^.;]* (with|run)$/, '');
-
-// The text of a finding, and below it what to do. The text does not repeat the command.
-function withAdvice(status, one, about) {
-  const steps = advice(one, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
-  const same = steps.map(({ line, command, names }) => `: ${line ?? shellLine(command, names)}`).find((end) => one.text.endsWith(end));
-  const step = ({ words, line, command, names }) => [`${words} `, copyable(line ?? commandLine(status, command, ...names)), ' '];
-  return [
-    withoutLists(same ? withoutLeadIn(one.text.slice(0, -same.length)) : one.text),
-    h('p', { class: 'do' }, steps.map(step), manual(one.kind)),
-  ];
+// The text of a finding, and below it what to do. A command with which the text ends is offered there, and not again below.
+function withAdvice(one, about) {
+  const name = one.count === 1 && about.length === 1 ? about[0][0] : undefined;
+  // A line for the host of a node is about that node.
+  const node = rowOf(one).subject === 'node' && name !== undefined ? Number(name) : undefined;
+  const steps = advice(one, name).map(({ words, line, command, names }) => ({
+    words,
+    plain: line ?? shellLine(command, names),
+    typed: line ? (node === undefined ? line : withNode(line, node)) : commandLine(command, names),
+  }));
+  const text = withoutLists(one.text);
+  // The line of a list unfolds it, and so can have no button.
+  const last = about.length > 1 ? undefined : steps.find(({ plain }) => text.endsWith(`: ${plain}`));
+  const others = steps.filter((step) => step !== last).map(({ words, typed }) => [`${words} `, copyable(typed), ' ']);
+  return {
+    text: withNode(last ? text.slice(0, -last.plain.length) : text),
+    command: last && copyable(last.typed),
+    remedy: h('p', { class: 'do' }, others, manual(one.kind)),
+  };
 }
 
 export function note(status, one) {
   const [key, about] = [`${one.kind} ${one.names?.[0] ?? one.text}`, subjects(status, one)];
-  const [text, remedy] = hasAdvice(one) ? withAdvice(status, one, about) : [withoutLists(one.text)];
-  return h('li', { key }, line(key, one, about, text), remedy);
+  const { text, command, remedy } = hasAdvice(one) ? withAdvice(one, about) : { text: withNode(withoutLists(one.text)) };
+  return h('li', { key }, line(key, one, about, text), command, remedy);
 }
 
 export function problem(status, one) {
   const about = subjects(status, one);
   // There is one problem of each kind, but for certificates, keepers and joined pools.
   const key = `!${one.kind} ${/^(certificate|keeper-|joined-)/.test(one.kind) ? one.what + (one.names?.[0] ?? '') : ''}`;
-  const [text, remedy] = withAdvice(status, one, about);
+  const { text, command, remedy } = withAdvice(one, about);
   return h(
     'li',
     { key, class: isSuffered(one) ? 'suffered' : 'served' },
-    h('div', null, h('b', { class: 'mark' }, isSuffered(one) ? '!! ' : '! '), line(key, one, about, text)),
+    h('div', null, h('b', { class: 'mark' }, isSuffered(one) ? '!! ' : '! '), line(key, one, about, text), command),
     remedy,
   );
 }

@@ -1,6 +1,6 @@
 // The tables of the whole fleet.
 
-import { commandLine, commands, copyable } from './advice.js';
+import { commandLine, commands, copyable, withNode } from './commands.js';
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
 import { note } from './findings.js';
 import { groupTable } from './groups.js';
@@ -9,7 +9,7 @@ import { joined } from './joined.js';
 import { map } from './node.js';
 import { proxies } from './proxies.js';
 import { redisClusters } from './redis_clusters.js';
-import { count, hostOf, lag, percent, size, span, utc } from './words.js';
+import { count, downtime, hostOf, lag, percent, poolSize, size, span, utc } from './words.js';
 
 const ROWS = 10;
 const TASKS = [
@@ -41,7 +41,7 @@ export function fleet(answers, now) {
           notes.map((one) => note(status, one)),
         ),
       ),
-    work(status, answers.get('v1/changes'), now),
+    work(answers.get('v1/changes'), now),
     (status.pools.length > 0 || !status['all-groups']) && pools(status),
     replicas(status),
     joined(status, now),
@@ -52,18 +52,18 @@ export function fleet(answers, now) {
     proxies(status),
     past?.value?.length > 0 && section('Recent changes and failovers', history(past, now)),
     nodes(status),
-    section('Commands', commands(status, TASKS)),
+    section('Commands', commands(TASKS)),
   ];
 }
 
-function work(status, answer, now) {
+function work(answer, now) {
   const changes = answer?.value;
   const title = 'Maintenance';
   if (!changes) return answer?.error ? section(title, missing(answer)) : null;
   const { drains, balance, splits = [], groups = [], unused = [], 'redis-clusters': clusters = [] } = changes;
   const wanted = changes['planned-work'];
   const pausedUntil = wanted?.['paused-until'];
-  const resume = copyable(commandLine(status, ['maintenance', 'resume']));
+  const resume = copyable(commandLine(['maintenance', 'resume']));
   const left = changes['copies-left-ms'];
   const unusedRow = (row) =>
     h(
@@ -85,7 +85,7 @@ function work(status, answer, now) {
         drains.map((drain) => h('li', { key: drain.host }, link('host', drain.host), ' ', drainProgress(drain, now))),
       ),
     balance && h('p', null, `Rebalancing primaries across hosts: ${balance.left} left to move.`, waits(balance)),
-    ...clusters.map((row) => h('p', null, link('group', row.name), `: ${row.work.join('; ')}.`, waits(row))),
+    ...clusters.map((row) => h('p', null, link('group', row.name), `: ${withNode(row.work.join('; '))}.`, waits(row))),
     splits.length > 0 && parting(splits),
     groups.length > 0 && moving(groups),
     unused.length > 0 &&
@@ -117,7 +117,7 @@ export function waits({ waits = [], 'waits-ms': ms }) {
   return h(
     'ul',
     null,
-    waits.map((why) => h('li', null, state(isHeld ? 'bad' : 'dim', isHeld ? `blocked for ${span(ms)}` : 'waiting'), ' ', why)),
+    waits.map((why) => h('li', null, state(isHeld ? 'bad' : 'dim', isHeld ? `blocked for ${span(ms)}` : 'waiting'), ' ', withNode(why))),
   );
 }
 
@@ -160,13 +160,15 @@ const TWO_RATES = h(
   "and the nodes' probes, but not reads from replicas.",
 );
 
+const BY_SERVER = h('p', { class: 'dim' }, 'A group counts once for each of its servers.');
+
 function pools(status) {
   const others = status['without-pool'];
   const all = ['ok', 'one-copy', 'no-primary', 'unknown'].reduce((sum, name) => sum + others[name], 0);
   const rows = status.pools.map((pool) => [
     `pool ${pool.name}`,
     link('pool', pool.name),
-    pool.servers,
+    poolSize(pool),
     ...numbers(pool),
     pool.proxies ? `${pool['proxies-following'] ?? 0} of ${pool.proxies}` : '',
     pool['requests-per-second'] ?? '',
@@ -175,7 +177,7 @@ function pools(status) {
     rows.unshift([
       'none',
       status.pools.length > 0 ? link('only', 'no-pool', 'not in a pool') : link('find', '', 'all groups'),
-      all,
+      count(all, 'group'),
       ...numbers(others),
       '',
       '',
@@ -183,7 +185,7 @@ function pools(status) {
   if (rows.length === 0) return section('Pools', h('p', { class: 'dim' }, 'There are no groups.'));
   const columns = [
     ['Pool'],
-    ['Groups', 'number'],
+    ['Size'],
     ['OK', 'number wide'],
     ['No replica', 'number'],
     ['No primary', 'number'],
@@ -191,8 +193,9 @@ function pools(status) {
     ['Proxies', 'number'],
     ['Requests/s from proxies', 'number wide'],
   ];
+  const sharesGroups = status.pools.some((pool) => pool.groups !== undefined);
   const hasRates = status.pools.some((pool) => pool['requests-per-second'] !== undefined);
-  return section('Pools', table('pools', columns, rows, ROWS, status['left-out'].pools), hasRates && TWO_RATES);
+  return section('Pools', table('pools', columns, rows, ROWS, status['left-out'].pools), sharesGroups && BY_SERVER, hasRates && TWO_RATES);
 }
 
 function numbers(groups) {
@@ -262,13 +265,13 @@ function zones(status) {
     ['Drained', 'number wide'],
     ['Primaries', 'number'],
     ['Replicas', 'number wide'],
-    ['Memory'],
+    ['Memory', 'memory'],
   ];
   return section('Zones', table('zones', columns, rows, ROWS));
 }
 
 export function hostState(host) {
-  if (host['down-ms'] !== null) return state('bad', `down ${span(host['down-ms'])}`);
+  if (host['down-ms'] !== null) return state('bad', `down ${downtime(host)}`);
   if (host.drained) return state('warn', 'drained');
   if (host.unknown === host.instances) return state('warn', 'not seen yet');
   return host.down > 0 ? state('bad', `${host.down} down`) : state('good', 'up');
@@ -290,7 +293,7 @@ export function hostTable(key, hosts, leftOut) {
     ['State'],
     ['Primaries', 'number'],
     ['Replicas', 'number wide'],
-    ['Memory'],
+    ['Memory', 'memory'],
   ];
   return table(key, columns, rows, ROWS, leftOut);
 }
@@ -320,13 +323,13 @@ function replicas(status) {
   return rows.length > 0 && section('Replicas by lag', table('replicas', columns, rows, ROWS, status['left-out'].replicas));
 }
 
-// The page of another node, if it listens at the same port as this one.
-const pageOf = (node) => `${location.protocol}//${node.address.replace(/:\d+$/, '')}:${location.port}/`;
+// A link to the page of another node, if that has one.
+const pageOf = ({ id, 'http-address': address }) => (address ? h('a', { href: `//${address}/` }, `node ${id}`) : `node ${id}`);
 
 function nodes(status) {
   const rows = status.nodes.map((node) => [
     node.id,
-    node.id === status.node ? `node ${node.id} (this page)` : h('a', { href: pageOf(node) }, `node ${node.id}`),
+    node.id === status.node ? `node ${node.id} (this page)` : pageOf(node),
     node.address,
     node.zone,
     node.down

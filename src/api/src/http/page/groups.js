@@ -1,8 +1,9 @@
 // Lists of groups, and how the health of one is shown.
 
+import { withNode } from './commands.js';
 import { h, link, state, table, time } from './elements.js';
 import { map } from './node.js';
-import { HEALTH, address, hostOf, span } from './words.js';
+import { HEALTH, address, downtime, hostOf } from './words.js';
 
 /** @type {Record<string, string>} */
 const LEVEL = { ok: 'good', 'one-copy': 'warn', 'no-primary': 'bad', unknown: 'warn' };
@@ -25,7 +26,7 @@ export function health(row) {
   if (kinds.includes('primary-loading')) return state('bad', 'primary loading');
   if (row.health === 'ok' && kinds.includes('refuses-writes')) return state('bad', 'refuses writes');
   if (row.health === 'ok' && kinds.length > 0) return state('warn', 'degraded');
-  return state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${span(row['down-ms'])}`);
+  return state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${downtime(row)}`);
 }
 
 /**
@@ -48,9 +49,9 @@ export function groupTable(key, list, now) {
       link('group', row.name),
       row.servers?.some((name) => name !== row.name) && h('span', { class: 'dim' }, ` ${row.servers.join(', ')}`),
     ],
-    [health(row), row.reason && ` ${row.reason}`],
+    [health(row), row.reason && ` ${withNode(row.reason)}`],
     link('host', hostOf(row.primary), row.primary),
     lastSwitch(row, now) ?? '',
   ]);
-  return table(key, [['Group'], ['State'], ['Primary', 'wide'], ['Last failover', 'wide']], rows, ROWS, list['left-out']);
+  return table(key, [['Group'], ['State'], ['Primary', 'address'], ['Last failover', 'wide']], rows, ROWS, list['left-out']);
 }

@@ -1,39 +1,30 @@
 // The band at the top. Red: clients suffer, or there is no leader. Amber: something needs attention, and no client is
-// known to suffer. Grey: the node does not reply.
+// known to suffer. Grey: the data is old.
 
 import { isDoubtful, isSuffered } from './advice.js';
+import { dataTime, leaderlessOrigin, staleness } from './freshness.js';
 import { countdown, failedOver, notReplying, recentFailovers } from './incidents.js';
-import { answers, contact, map, now, waitedFor } from './node.js';
+import { SILENT, answers, contact, map, now } from './node.js';
 import { clockTime, count, span } from './words.js';
-
-// After so long without a reply the page says that the node is silent.
-const SILENT = 5_000;
 
 /** @typedef {{ level: string, words: string | Array, line: string, title?: string }} Headline `title` is needed unless `words` is text. */
 
 /** @returns {Headline} */
 export function headline() {
   const { value: status, error } = answers.get('v1/status') ?? {};
-  const isMapLate = contact.askedAt !== null && performance.now() - contact.askedAt > SILENT;
-  const isLate = isMapLate || waitedFor('v1/status') > SILENT;
-  const trouble = contact.trouble ?? (error && ['ERROR from the node', error]);
-  if (contact.needsLogin)
-    return {
-      level: 'login',
-      words: 'LOGIN REQUIRED',
-      line: 'Log in as a cfgserver user. To create one: cfgserver user add NAME --role monitoring',
-    };
-  if (!status) {
-    if (trouble) return { level: 'silent', words: trouble[0], line: trouble[1] };
-    const line = isLate ? 'No response yet. If the browser asks for credentials, log in as a cfgserver user.' : 'Loading';
-    return { level: '', words: 'cfgserver', line };
-  }
-  if (trouble || isLate) return withoutAnswer(status['time-ms'], trouble);
-  if (status.health === 'unknown') return withoutLeader();
+  const stale = staleness();
+  const old = (level, words, why) => ({ level, words, line: `${status ? showing(status) : ''} ${why}`.trim() });
+  if (stale === 'login')
+    return old('login', 'LOGIN REQUIRED', 'Log in as a cfgserver user. An operator can create one with the role monitoring.');
+  if (stale === 'trouble') return old('silent', ...(contact.trouble ?? ['ERROR from the node', error]));
+  if (!status) return { level: '', words: 'cfgserver', line: stale === 'late' ? `No response yet. ${PROMPT}` : 'Loading' };
+  if (stale === 'late') return old('silent', ...lateness());
+  if (stale === 'outdated') return old('silent', 'WAITING for current data', '');
+  if (stale === 'leaderless') return withoutLeader(leaderlessOrigin());
   const cluster = status.cluster ? `cluster ${status.cluster.slice(0, 8)}` : 'no cluster';
   const up = status.nodes.filter((node) => !node.down).length;
   const version = status.nodes.find((node) => node.id === status.node)?.version;
-  const source = `${['cfgserver', version].join(' ').trim()}, ${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
+  const source = `${['cfgserver', version].join(' ').trim()}, ${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(status['time-ms'], now())}`;
   const unseen = status.proxies ? '' : '; the state of the proxies is unknown';
   const isOk = status.health === 'ok';
   const title = isOk ? 'OK: nothing needs attention' : `DEGRADED: ${firstBriefs(status.problems, 2)}`;
@@ -67,16 +58,20 @@ function suffering(status, suffered) {
   return firstBriefs(suffered.map(inWords), 2);
 }
 
-function withoutAnswer(at, trouble) {
-  const isArriving = contact.heardAt !== null && performance.now() - contact.heardAt <= SILENT;
-  const late = isArriving ? ['SLOW CONNECTION to the node', 'Still receiving the next response.'] : ['NO RESPONSE from the node', ''];
-  const [words, why] = trouble || late;
-  return { level: 'silent', words, line: `Showing data from ${clockTime(at)}, ${span(now() - at)} ago. ${why}` };
+const PROMPT = 'If the browser asks for credentials, log in as a cfgserver user.';
+
+function showing(origin) {
+  const at = dataTime(origin);
+  return at === undefined ? '' : `Showing data from ${clockTime(at, now())}, ${span(now() - at)} ago.`;
 }
 
-function withoutLeader() {
-  const { node, 'time-ms': at, 'contact-ms': ms } = map.source;
-  const since = ms === null ? 'has never reached a leader' : `last reached the leader ${span(ms)} ago`;
-  const line = `Node ${node} ${since}. Showing data from ${clockTime(at - (ms ?? 0))}. Another node may have newer data.`;
+function lateness() {
+  const isArriving = contact.heardAt !== null && performance.now() - contact.heardAt <= SILENT;
+  return isArriving ? ['SLOW CONNECTION to the node', 'Still receiving the next response.'] : ['NO RESPONSE from the node', PROMPT];
+}
+
+function withoutLeader(origin) {
+  const since = origin['contact-ms'] === null ? 'has not reached a leader since it started' : 'has lost contact with the leader';
+  const line = `Node ${origin.node} ${since}. ${showing(origin)} Another node may have newer data.`;
   return { level: 'leaderless', words: 'NO LEADER: failovers need a majority of the nodes', line };
 }

@@ -1,7 +1,8 @@
 // Records of the history: as lines, and a change of a primary step by step.
 
+import { withNode } from './commands.js';
 import { h, link, missing, state, time } from './elements.js';
-import { address, confirmedLoss, count, kindOfSwitch, lostWrites, moment, readable, span } from './words.js';
+import { address, count, kindOfSwitch, moment, readable, span } from './words.js';
 
 // Changes and failovers, the latest first.
 export function history(answer, now, of) {
@@ -24,12 +25,18 @@ export const author = ({ operator, user, client, reason }) =>
   (operator || user || client || '') + (reason ? `: “${reason}”` : '');
 
 function switched(record, of) {
-  const { group, from, to, fault, 'outage-ms': outage, 'opened-ms': opened, 'promoted-ms': promoted } = record;
+  const { group, from, to, fault, writes, 'outage-ms': outage, 'opened-ms': opened, 'promoted-ms': promoted } = record;
   const name = group !== of && [link('group', group), ': '];
-  if (fault) return [state('bad', 'not replaced'), ' ', name, `${address(from)}, ${kindOfSwitch(record)}: ${fault}`];
+  if (fault) return [state('bad', 'not replaced'), ' ', name, `${address(from)}, ${kindOfSwitch(record)}: ${withNode(fault)}`, reason(record)];
   const took = promoted !== undefined && `, within ${span(outage ?? (opened ?? 0) + promoted)}`;
-  return [name, `${address(from)} → ${to ? address(to) : ''} (${kindOfSwitch(record)})`, took];
+  return [name, `${address(from)} → ${to ? address(to) : ''} (${kindOfSwitch(record)})`, took, writes && `; ${writes}`, reason(record)];
 }
+
+// As in `cfgserver history`. The case of a requested switch only says that it was requested.
+const reason = ({ kind, cause, case: decision }) => [
+  cause && `; cause: ${cause}`,
+  decision && !['planned', 'coordinated'].includes(kind) && `; case: ${decision}`,
+];
 
 // Equal changes are one line; each new object has other values.
 export function changed({ values, 'left-out': leftOut }) {
@@ -59,7 +66,7 @@ export function changed({ values, 'left-out': leftOut }) {
 }
 
 // What happened when, from the last sign of life of the primary on. Each step has a bar of its length.
-export function timeline({ revision, at, by, what: { switched } }, now, downAfter = 0) {
+export function timeline({ revision, at, by, what: { switched } }, now) {
   const {
     kind,
     fault,
@@ -69,11 +76,11 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
     'followed-ms': followed,
     'left-behind': leftBehind,
     lost,
+    writes,
   } = switched;
   const from = address(switched.from);
   const to = switched.to ? address(switched.to) : 'a replica';
-  // Without the whole outage, by the present setting.
-  const waited = outage === undefined ? downAfter : Math.max(0, outage - (opened ?? 0) - (promoted ?? 0));
+  const waited = Math.max(0, (outage ?? 0) - (opened ?? 0) - (promoted ?? 0));
   // A failover that `cfgserver run` reports needs no votes, so it has no outage to start from.
   const hasExited = kind === 'automatic' && opened === undefined && promoted !== undefined;
   const silent = kind === 'automatic' && !hasExited ? waited : 0;
@@ -88,13 +95,15 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
   };
   if (hasExited) {
     step(0, `${from} exited, as cfgserver run reported`, 'bad');
+  } else if (kind === 'automatic' && outage === undefined) {
+    step(0, `${from} was marked down`, 'bad');
   } else if (kind === 'automatic') {
     step(0, `${from} stopped responding`, 'bad');
     step(silent, `marked down: quorum reached after ${span(silent)}`, 'bad');
   }
   if (opened !== undefined) step(opened, `started after ${span(opened)}: ${to} selected for promotion`);
   if (fault) {
-    step(promoted ?? 0, `aborted: ${fault}`, 'bad');
+    step(promoted ?? 0, `aborted: ${withNode(fault)}`, 'bad');
   } else {
     if (promoted !== undefined) step(promoted, `promoted after ${span(promoted)}: clients are directed to ${to}`);
     if (followed !== undefined)
@@ -106,23 +115,17 @@ export function timeline({ revision, at, by, what: { switched } }, now, downAfte
         leftBehind ? 'warn' : 'good',
       );
   }
-  if (lost) {
-    const isGood = lost.loss.counted?.writes === 0;
-    steps.push(
-      h(
-        'li',
-        { class: isGood ? 'good' : 'warn' },
-        h('span', { class: 'number' }, ''),
-        h('span', null, `${address(lost.instance)}: ${lostWrites(lost.loss)}${isGood ? '' : confirmedLoss(lost)}`),
-      ),
-    );
+  if (writes) {
+    const level = !lost ? 'dim' : lost.loss.counted?.writes === 0 ? 'good' : 'warn';
+    const text = lost ? `${address(lost.instance)}: ${writes}` : writes;
+    steps.push(h('li', { class: level }, h('span', { class: 'number' }, ''), h('span', null, text)));
   }
   const result = fault ? [state('bad', 'not replaced'), ` ${from}`] : `${from} → ${to}`;
   return h(
     'article',
     { key: revision },
     h('h3', null, time(at, now), ' ', result),
-    h('p', { class: 'dim' }, kindOfSwitch(switched), by && `, ${author(by)}`),
+    h('p', { class: 'dim' }, kindOfSwitch(switched), reason(switched), by && `, ${author(by)}`),
     h('ol', { class: 'timeline' }, steps),
   );
 }

@@ -1,9 +1,11 @@
 // Primaries that do not reply, and recent failovers: in words for the banner, and as lines below it.
 
-import { commandLine, copyable, manual } from './advice.js';
-import { h, link } from './elements.js';
+import { manual } from './advice.js';
+import { commandLine, copyable, withNode } from './commands.js';
+import { begin, fold, h, link, time } from './elements.js';
+import { staleness } from './freshness.js';
 import { failoversSince } from './strip.js';
-import { address, ago, count, span } from './words.js';
+import { address, ago, count, span, timeOfDay } from './words.js';
 
 // The banner names a failover for so long.
 const RECENT = 10 * 60_000;
@@ -18,6 +20,8 @@ const nameOf = ({ name, shard }) => (shard === undefined ? name : `${name}/${sha
 
 // `failover in 24 s`, for the suspect that is due first. The time is an estimate, and may run out early.
 export function countdown(suspects, now) {
+  // With old data, the primary may be back or replaced by now.
+  if (![null, 'leaderless'].includes(staleness())) return 'the outcome is unknown';
   const due = Math.min(...suspects.filter((one) => !one.blocker).map((one) => one.downAt));
   if (due === Infinity) return 'no automatic failover';
   const blocked = suspects.filter((one) => one.blocker).length;
@@ -30,13 +34,13 @@ export function countdown(suspects, now) {
 export const notReplying = (suspects) =>
   suspects.length === 1 ? `The primary of ${nameOf(suspects[0])} is not replying` : `${suspects.length} primaries are not replying`;
 
-export function suspectLines(status, suspects, now) {
-  const line = (key, words, command, name) =>
+export function suspectLines(suspects, now) {
+  const line = (key, words, command, ...names) =>
     h(
       'li',
       { key: `suspect ${key}`, class: 'served' },
       h('div', null, h('b', { class: 'mark' }, '? '), words),
-      h('p', { class: 'do' }, 'Details: ', copyable(commandLine(status, command, name)), ' ', manual('primary-silent')),
+      h('p', { class: 'do' }, 'Details: ', copyable(commandLine(command, names)), ' ', manual('primary-silent')),
     );
   if (suspects.length > LINES_OF_SORT) {
     const examples = suspects.slice(0, LINES_OF_SORT).map((one) => [link('group', one.name, nameOf(one)), ', ']);
@@ -45,8 +49,8 @@ export function suspectLines(status, suspects, now) {
   }
   return suspects.map((one) => {
     const subject = h('b', null, `primary ${address(one.primary)} of `, link('group', one.name, nameOf(one)));
-    const why = one.blocker && ` (${one.blocker})`;
-    const words = [subject, ` has not replied for ${seconds(now - one.silentAt)}: `, countdown([one], now), why];
+    const why = one.blocker && ` (${withNode(one.blocker)})`;
+    const words = [subject, ` has not replied for ${seconds(one['silent-ms'])}: `, countdown([one], now), why];
     return line(nameOf(one), words, ['status'], one.name);
   });
 }
@@ -68,11 +72,12 @@ export function recentFailovers(answers, map, now) {
 
 const when = ({ at }, now) => at !== undefined && timer(` ${ago(Math.max(1_000, now - at))}`);
 
-// `orders failed over 12 s ago`
-export const failedOver = (failovers, now) => [
-  `${failovers.length === 1 ? failovers[0].name : count(failovers.length, 'group')} failed over`,
-  when(failovers[0], now),
-];
+// `orders failed over 12 s ago`, `2 groups failed over, the latest 12 s ago`
+export function failedOver(failovers, now) {
+  const [latest] = failovers;
+  if (failovers.length === 1) return [`${latest.name} failed over`, when(latest, now)];
+  return [`${count(failovers.length, 'group')} failed over`, latest.at !== undefined && [', the latest', when(latest, now)]];
+}
 
 export function failoverLines(failovers, now) {
   const steps = (some) => {
@@ -83,15 +88,20 @@ export function failoverLines(failovers, now) {
   const line = (one) => [
     link('group', one.name),
     ' failed over',
-    when(one, now),
+    one.at !== undefined && [' at ', time(one.at, now)],
     one.from && ` from ${address(one.from)} to ${address(one.to)}`,
     one.outage > 0 && `, after ${span(one.outage)} without a primary`,
     steps([one]),
   ];
-  if (failovers.length <= 1) return failovers.map(line);
+  if (failovers.length <= LINES_OF_SORT) return failovers.map(line);
   const longest = Math.max(...failovers.map((one) => one.outage ?? 0));
-  const names = failovers.slice(0, LINES_OF_SORT).map((one, at) => [at > 0 && ', ', link('group', one.name)]);
-  const more = failovers.length > LINES_OF_SORT && ` and ${failovers.length - LINES_OF_SORT} more`;
   const outage = longest > 0 && `, after at most ${span(longest)} without a primary`;
-  return [[failedOver(failovers, now), ' (', names, more, ')', outage, steps(failovers)]];
+  const times = failovers.filter((one) => one.at !== undefined).map((one) => timeOfDay(one.at, now));
+  const period = times.length > 0 && (times[0] === times.at(-1) ? ` at ${times[0]}` : ` between ${times.at(-1)} and ${times[0]}`);
+  const list = () => {
+    const [shown, ...more] = begin('failovers', failovers, 20);
+    return [h('ul', null, shown.map((one) => h('li', { key: one.name }, line(one)))), more];
+  };
+  const [, all] = steps(failovers) || [];
+  return [[fold('failovers', [`${count(failovers.length, 'group')} failed over`, period, outage], list), all]];
 }

@@ -2,14 +2,17 @@
 //
 //   node.js -> answers, map_model.js -> headline.js, urgent.js (both with incidents.js), map.js, panel.js, strip.js, and the tables: fleet.js, details.js
 
-import { about, change, find, group, host, matches, only, place, pool } from './details.js';
+import { withNode } from './commands.js';
+import { STATES, about, change, find, group, host, matches, only, place, pool } from './details.js';
 import { h, measureRoom, onChange, update, wantsMoreOf } from './elements.js';
 import { allGroups, fleet } from './fleet.js';
+import { staleness } from './freshness.js';
 import { headline } from './headline.js';
 import { drawMap } from './map.js';
 import { listen } from './map_input.js';
-import { answers, contact, follow, isLarge, map, now, statusNeed, wake } from './node.js';
-import { PANELS } from './panel.js';
+import { answers, contact, follow, isLarge, map, mapAge, now, statusNeed, wake } from './node.js';
+import { PANELS, absent } from './panel.js';
+import { isUnknownHost, rebootNeeds } from './reboot.js';
 import { strip, stripNeed } from './strip.js';
 import { urgent } from './urgent.js';
 
@@ -18,14 +21,13 @@ const often = (key) => ({ key, every: 2_000, stamp: map.news });
 const listed = (key) => ({ ...often(key), every: isLarge() ? 10_000 : 2_000, isCostly: true });
 const recorded = (key) => ({ key, stamp: map.source.revision });
 const load = (kind, name) => ({ key: about.load(kind, name), every: isLarge() ? 10_000 : 2_000 });
-// The leader asks the instances of a host for this.
-const plan = (key) => ({ key, every: 15_000 });
 
 const zonesOf = (region) => [...map.zones.keys()].filter((zone) => map.regionOf(zone) === region);
 const groupsIn = (path) => answers.get(path)?.value?.groups.map((row) => row.name);
 const changedBy = ({ what }) => what.switched?.group ?? what.changed.values.flatMap((value) => value.names);
 
 // `#group/NAME` and the like: its tables, what it needs besides what all need, and the groups that stand in front on the map.
+// `isValid` and `isUnknown` tell a name that stands for nothing, before and after the node is asked.
 const VIEWS = {
   fleet: { tables: fleet, needs: () => [recorded('v1/history?count=20')] },
   group: {
@@ -35,7 +37,8 @@ const VIEWS = {
   },
   host: {
     tables: host,
-    needs: (name) => [listed(about.host(name)), plan(about.drain(name)), load('host', name)],
+    needs: (name) => [listed(about.host(name)), recorded(about.past(name)), load('host', name), ...rebootNeeds(name)],
+    isUnknown: isUnknownHost,
     hasAllRows: true,
   },
   pool: {
@@ -55,6 +58,7 @@ const VIEWS = {
   },
   change: {
     tables: change,
+    isValid: (range) => /^\d{1,15}(-\d{1,15})?$/.test(range),
     needs: (range) => [recorded(about.changes(range))],
     groups: (range) => answers.get(about.changes(range))?.value?.flatMap(changedBy),
   },
@@ -64,7 +68,13 @@ const VIEWS = {
     groups: (text) => text && groupsIn(about.text(text)),
     hasAllRows: true,
   },
-  only: { tables: only, needs: (state) => [listed(about.state(state))], groups: (state) => groupsIn(about.state(state)) },
+  only: {
+    tables: only,
+    noun: 'state',
+    isValid: (state) => Object.hasOwn(STATES, state),
+    needs: (state) => [listed(about.state(state))],
+    groups: (state) => groupsIn(about.state(state)),
+  },
 };
 
 const positions = new Map();
@@ -80,10 +90,17 @@ function view() {
   }
 }
 
+const isValid = ({ kind, name }) => VIEWS[kind].isValid?.(name) ?? true;
+
+// Each view of a thing with a name asks for its load.
+const isAbsent = ({ kind, name }) =>
+  !isValid({ kind, name }) || answers.get(about.load(kind, name))?.status === 404 || VIEWS[kind].isUnknown?.(name);
+
 function needs() {
   const { kind, name } = view();
   const ofAll = [often('v1/changes'), load('fleet'), stripNeed(answers, map, now())];
-  return [statusNeed(Boolean(VIEWS[kind].hasAllRows) || wantsMoreOf(['hosts', 'pools', 'replicas'])), ...VIEWS[kind].needs(name), ...ofAll];
+  const own = isValid({ kind, name }) ? VIEWS[kind].needs(name) : [];
+  return [statusNeed(Boolean(VIEWS[kind].hasAllRows) || wantsMoreOf(['hosts', 'pools', 'replicas'])), ...own, ...ofAll];
 }
 
 function showMap() {
@@ -104,16 +121,19 @@ function draw() {
   const { kind, name } = view();
   const { level, words, line, title = words } = headline();
   document.body.className = `${level} view-${kind}`;
+  document.body.classList.toggle('old', staleness() !== null);
   document.title = `${title} - cfgserver`;
   update(at('health'), [h('span', null, words)]);
   const source = [line, contact.needsLogin && h('button', { type: 'button', onclick: wake }, 'Log in')];
   at('main').hidden = !map.source;
+  const isMissing = isAbsent({ kind, name });
+  const panel = () => (isMissing ? absent(VIEWS[kind].noun ?? kind, name) : PANELS[kind]({ answers, map, now: now(), name }));
   const parts = [
     () => update(at('urgent'), urgent(answers, map, now())),
     () => update(at('groups'), kind === 'fleet' ? allGroups(answers, now()) : []),
-    () => update(at('panel'), [h('div', { key: hash }, PANELS[kind]({ answers, map, now: now(), name }))]),
+    () => update(at('panel'), [h('div', { key: hash }, panel())]),
     () => update(at('time'), strip(answers, now(), kind === 'change' && name, renew)),
-    () => update(at('tables'), [h('div', { key: hash }, VIEWS[kind].tables(answers, now(), name))]),
+    () => update(at('tables'), isMissing ? [] : [h('div', { key: hash }, VIEWS[kind].tables(answers, now(), name))]),
     showMap,
     openOnlyMatch,
   ];
@@ -122,7 +142,8 @@ function draw() {
       part();
     } catch (error) {
       // Better than a picture that looks new and is old.
-      source[0] = `Part of this page cannot be displayed (${error.message}). Use cfgserver status instead.`;
+      source[0] = `Part of this page cannot be displayed (${error.message}). ${withNode('Instead, run: cfgserver status')}`;
+      document.body.classList.add('old');
     }
   }
   update(at('source'), source.filter(Boolean));
@@ -185,6 +206,8 @@ function openOnlyMatch() {
 at('search').addEventListener('submit', (event) => {
   event.preventDefault();
   opened = at('find').value.trim();
+  // Names can have a slash, so `/` starts a new search only outside the box.
+  at('panel').focus({ preventScroll: true });
   openOnlyMatch();
 });
 addEventListener('keydown', (event) => {
@@ -197,11 +220,14 @@ addEventListener('keydown', (event) => {
 });
 addEventListener('resize', drawSoon);
 document.addEventListener('visibilitychange', () => {
-  if (!document.hidden && !contact.needsLogin) wake();
+  if (document.hidden) return;
+  // What a hidden tab has is old: it must look so before the node replies.
+  draw();
+  if (!contact.needsLogin) wake();
 });
 // While the node is silent, no reply draws the page.
 setInterval(() => {
-  if (!document.hidden && performance.now() - (contact.answeredAt ?? 0) > 1_500) draw();
+  if (!document.hidden && (!map.source || mapAge() > 1_500)) draw();
 }, 1_000);
 onChange(renew);
 listen(showMap);

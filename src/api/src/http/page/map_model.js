@@ -11,7 +11,7 @@ const NO_LINKS = {};
  * @typedef {Address & { name: string, state: string, links: { copies?: Address, feeds?: Address, shard?: number } }} Cell
  * @typedef {{ host: string, zone: string, drained: boolean, cells: Cell[], room: number }} Host
  * @typedef {{ name: string, kind: string, from: Address, to: Address, running?: boolean }} Move
- * @typedef {{ name: string, shard?: number, primary: Address, blocker?: string, silentAt: number, downAt: number }} Suspect
+ * @typedef {{ name: string, shard?: number, primary: Address, blocker?: string, 'silent-ms': number, downAt: number }} Suspect
  */
 
 export class FleetMap {
@@ -20,6 +20,8 @@ export class FleetMap {
   source = null;
   // Another one whenever the status may be another one.
   news = '';
+  // The same without the instances.
+  clusterNews = '';
   // Rises with each change of what is drawn.
   version = 0;
   instances = 0;
@@ -52,8 +54,8 @@ export class FleetMap {
       this.version += 1;
       this.instances = [...this.hosts.values()].reduce((sum, host) => sum + host.cells.length, 0);
     }
-    const isCurrent = source['contact-ms'] !== null && source['contact-ms'] <= 2_000;
-    this.news = [picture, source.revision, source.leader, isCurrent, source['nodes-down']].join();
+    this.clusterNews = [source.revision, source.leader, hasLeader(source), source['nodes-down']].join();
+    this.news = `${picture} ${this.clusterNews}`;
     [this.picture, this.source] = [picture, source];
   }
 
@@ -69,7 +71,7 @@ export class FleetMap {
   #takeSuspects(listed, at) {
     const addresses = () => this.suspects.map((one) => address(one.primary)).join();
     const before = addresses();
-    this.suspects = listed.map((one) => ({ ...one, silentAt: at - one['silent-ms'], downAt: at + one['down-in-ms'] }));
+    this.suspects = listed.map((one) => ({ ...one, downAt: at + one['down-in-ms'] }));
     this.#suspected = new Map(this.suspects.map((one) => [labelOf({ name: one.name, links: one }), one]));
     return addresses() !== before;
   }
@@ -110,6 +112,9 @@ export class FleetMap {
     return this.zones.get(zone) ?? '';
   }
 }
+
+// The rule of `SnapshotOrigin::is_current`.
+export const hasLeader = ({ leader, 'contact-ms': ms }) => leader !== null && ms !== null && ms <= 2_000;
 
 export const leads = (cell) => ['primary', 'refusing', 'lost'].includes(cell.state);
 

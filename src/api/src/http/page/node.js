@@ -6,6 +6,8 @@ const PAUSE = 1_000;
 const PAUSE_HIDDEN = 30_000;
 // The node may send nothing for so long.
 const PATIENCE = 15_000;
+// After so long without a reply, the last one counts as old.
+export const SILENT = 5_000;
 // With more instances, the status is asked for less often, and with the first rows of its lists alone.
 const SMALL_FLEET = 1_000;
 const FIRST_ROWS = 21;
@@ -13,12 +15,16 @@ const FIRST_ROWS = 21;
 const LARGE_PAUSE = 3_000;
 const RETRY = 2_000;
 
-// The replies by their paths: `{ value, error, status }`.
+// The replies by their paths: `{ value, error, status }`, with the `stamp` of the need and the `spell` of contact.
 export const answers = new Map();
 export const map = new FleetMap();
 
 export const contact = {
   answeredAt: null,
+  // The same by the browser's wall clock, which also runs while the computer sleeps.
+  answeredOn: null,
+  // Counts the spells of unbroken contact. A reply from an earlier one is old, however healthy it looks.
+  spell: 0,
   // When the request for the map went out that is not answered yet.
   askedAt: null,
   // When the last part of a reply arrived.
@@ -33,6 +39,8 @@ const headers = loginInAddress();
 const sleepers = new Set();
 // The requests besides that for the map which are not answered yet, and when each went out.
 const asked = new Map();
+// What the view needed after the last map.
+let needed = [];
 
 // The page itself needs no login, so a browser never uses that of `http://user:password@host/`. `location` hides it.
 function loginInAddress() {
@@ -42,8 +50,18 @@ function loginInAddress() {
   return { Authorization: `Basic ${btoa(bytes)}` };
 }
 
+export const mapAge = () => (map.source ? Math.max(performance.now() - contact.answeredAt, Date.now() - contact.answeredOn) : 0);
+
 // By the clock of the node: that of the browser may be wrong.
-export const now = () => (map.source ? map.source['time-ms'] + performance.now() - contact.answeredAt : Date.now());
+export const now = () => (map.source ? map.source['time-ms'] + mapAge() : Date.now());
+
+// Whether the view shows a reply from before a break in the contact, such as a restart of the node or a hidden tab.
+export function hasOutdated() {
+  const isOutdated = (answer) => answer?.value !== undefined && answer.spell !== contact.spell;
+  // Of the kept replies only the status ages: the others are records of the past.
+  const aging = needed.filter(({ key, isKept }) => !isKept || key === 'v1/status');
+  return mapAge() > SILENT || aging.some(({ key }) => isOutdated(answers.get(key)));
+}
 
 export const isLarge = () => map.instances > SMALL_FLEET;
 
@@ -93,7 +111,7 @@ async function receive(path) {
 
 // A refusal for lack of a permission names the rule that `ACL SETUSER` needs.
 function inWords(error) {
-  if (!error.startsWith('NOPERM')) return error;
+  if (!error.startsWith('NOPERM')) return error.replace(/^ERR /, '');
   const [, command] = /'([^']+)' command/.exec(error) ?? [];
   return command ? `this user lacks the permission +${command}` : 'this user lacks a permission';
 }
@@ -111,17 +129,28 @@ async function ask(path) {
     : { error: inWords(value.error ?? `HTTP ${response.status}`), status: response.status };
 }
 
+const isDenied = (answer) => answer.status === 401 || answer.status === 403;
+
+// The id of a picture ends with its version.
+const processOf = (picture) => picture.replace(/\d+$/, '');
+
 async function askForMap() {
   contact.askedAt = performance.now();
   const answer = await ask(`v1/map?since=${encodeURIComponent(map.picture)}`).catch(() => null);
   contact.askedAt = null;
+  const { trouble: hadTrouble, needsLogin: neededLogin } = contact;
   contact.needsLogin = answer?.status === 401;
   if (!answer) contact.trouble = ['NO RESPONSE from the node', 'The node is unreachable.'];
   else contact.trouble = answer.error ? ['ERROR from the node', answer.error] : null;
   if (contact.trouble) return;
   // Another cluster has this address now.
   if (map.source && map.source.cluster !== answer.value.cluster) answers.clear();
+  // Another user may have other permissions.
+  if (neededLogin) for (const [key, known] of answers) if (isDenied(known)) answers.delete(key);
+  const isOtherProcess = processOf(answer.value.picture) !== processOf(map.picture);
+  if (hadTrouble || isOtherProcess || mapAge() > SILENT) contact.spell += 1;
   contact.answeredAt = performance.now();
+  contact.answeredOn = Date.now();
   map.take(answer.value);
 }
 
@@ -152,11 +181,12 @@ export function statusNeed(isWhole) {
   };
 }
 
-// A user who may not see something stays so until the page is loaded again.
+// A user who may not see something stays so until the next login.
 function isDue({ key, every = Infinity, stamp, isCostly }) {
   const known = answers.get(key);
   if (!known) return true;
-  if (key !== 'v1/status' && (known.status === 401 || known.status === 403)) return false;
+  if (key !== 'v1/status' && isDenied(known)) return false;
+  if (known.spell !== contact.spell) return true;
   // The loop comes by about once a second.
   const age = performance.now() - known.at + 100;
   const mayPass = known.error && (known.status === undefined || known.status === 503);
@@ -167,19 +197,30 @@ function isDue({ key, every = Infinity, stamp, isCostly }) {
 async function meet(need) {
   const { key, path = key, stamp, isKept, merge = (value) => value } = need;
   const at = performance.now();
+  const { spell } = contact;
   const answer = await ask(path).catch(() => ({ error: 'no response in time' }));
   const known = answers.get(key)?.value;
   const kept = isKept ? known : undefined;
-  answers.set(key, { ...answer, value: answer.value ? merge(answer.value, known) : kept, stamp, at });
+  answers.set(key, { ...answer, value: answer.value ? merge(answer.value, known) : kept, stamp, spell, at });
+}
+
+// Drops a reply whose successor is overdue, as when the node waits for a leader, so that it does not pass for current.
+function dropIfOverdue({ key, isKept }) {
+  const known = answers.get(key);
+  if (known?.value && !isKept && waitedFor(key) > SILENT) answers.set(key, { ...known, value: undefined, error: 'no response yet' });
 }
 
 // `needs` returns what is needed now besides the map, and `draw` is called after each reply.
 export async function follow(needs, draw) {
   for (;;) {
     await askForMap();
+    if (!contact.trouble) {
+      needed = needs();
+      needed.forEach(dropIfOverdue);
+    }
     draw();
     // Each by itself: a request that waits for a leader must not hold the others back.
-    for (const need of contact.trouble ? [] : needs()) {
+    for (const need of contact.trouble ? [] : needed) {
       if (asked.has(need.key) || !isDue(need)) continue;
       asked.set(need.key, performance.now());
       meet(need).finally(() => {

@@ -1,6 +1,6 @@
 // Beside the map: the load and a summary of what is chosen. The tables below have the rest.
 
-import { commandLine, copyable } from './advice.js';
+import { commandLine, copyable, withNode } from './commands.js';
 import { CHANGES_MAX, STATES, about, matches, title } from './details.js';
 import { begin, h, link, missing, time } from './elements.js';
 import { health } from './groups.js';
@@ -9,7 +9,8 @@ import { countdown } from './incidents.js';
 import { namedRows, numbers, poolRows, rows, sizes } from './load.js';
 import { sign } from './map_cells.js';
 import { STATE_WORDS, labelOf, leads } from './map_model.js';
-import { address, count, span } from './words.js';
+import { reboot } from './reboot.js';
+import { address, count, serverNames, span } from './words.js';
 
 const ROWS = 12;
 const STORIES = 3;
@@ -34,9 +35,9 @@ function firstRows(heading, key, all, row) {
   return [rows(heading, shown.map(row)), more];
 }
 
-function typed(answers, heading, command, name) {
+function typed(answers, heading, command, ...names) {
   const status = answers.get('v1/status')?.value;
-  return status && [h('h3', null, heading), h('p', null, copyable(commandLine(status, command, name)))];
+  return status && [h('h3', null, heading), h('p', null, copyable(commandLine(command, names)))];
 }
 
 const primariesFirst = (cells) =>
@@ -59,7 +60,6 @@ function fleet({ answers, map }) {
 
 function group({ answers, map, now, name }) {
   const answer = answers.get(about.group(name));
-  if (answer?.status === 404) return [head('Group', name), h('p', null, 'There is no such group.')];
   const one = answer?.value;
   const isCluster = Boolean(one?.['redis-cluster']);
   const row = (cell) => {
@@ -78,15 +78,15 @@ function group({ answers, map, now, name }) {
       dim(words.filter(Boolean).join(', ')),
     );
   };
+  const servers = one?.servers ?? [];
   const past = answers.get(about.past(name))?.value?.slice(-3) ?? [];
   const suspects = map.suspects.filter((suspect) => suspect.name === name);
   return [
     head(isCluster ? 'Redis Cluster' : 'Group', name, ' ', one && !isCluster && health(one)),
     suspects.length > 0 && h('p', null, 'Without a reply: ', countdown(suspects, now)),
-    one?.reason && h('p', null, one.reason),
-    (one?.servers ?? [])
-      .slice(0, 2)
-      .map((server) => h('p', { class: 'dim' }, `server ${server.server} of pool `, link('pool', server.pool))),
+    one?.reason && h('p', null, withNode(one.reason)),
+    servers.slice(0, 2).map((server) => h('p', { class: 'dim' }, `server ${server.server} of pool `, link('pool', server.pool))),
+    servers.length > 2 && h('p', { class: 'dim' }, `and ${count(servers.length - 2, 'more server')}`),
     numbers(answers.get(about.load('group', name))),
     firstRows('Instances', 'panel-group', primariesFirst(map.cellsOf(new Set([name]))), row),
     past.length > 0 && [h('h3', null, 'Recent events'), history({ value: past }, now, name)],
@@ -94,7 +94,7 @@ function group({ answers, map, now, name }) {
   ];
 }
 
-function host({ answers, map, name }) {
+function host({ answers, map, now, name }) {
   const one = map.hosts.get(name);
   const row = (cell) =>
     h(
@@ -107,9 +107,10 @@ function host({ answers, map, name }) {
   return [
     head('Host', name, ' ', one?.drained && dim('drained')),
     one?.zone && h('p', { class: 'dim' }, 'in zone ', link('zone', one.zone)),
+    h('h3', null, 'Can it be rebooted?'),
+    reboot(name, now),
     numbers(answers.get(about.load('host', name))),
     firstRows('Instances', 'panel-host', one?.cells ?? [], row),
-    typed(answers, 'Before a reboot', ['drain', '--for', '1h'], name),
   ];
 }
 
@@ -117,13 +118,16 @@ function pool({ answers, name }) {
   const answer = answers.get(about.load('pool', name));
   const { groups = [], uneven } = answer?.value ?? {};
   const [shown, ...more] = begin('panel-pool', groups, ROWS);
+  // The load has only the first of the servers that share a group.
+  const servers = new Map(answers.get(about.pool(name))?.value?.groups.map((row) => [row.name, row.servers]));
+  const named = (row) => ({ ...row, server: serverNames(servers.get(row.name) ?? [row.server]) });
   return [
     head('Pool', name),
     h('p', { class: 'dim' }, 'Measured at its primaries, for all clients'),
     numbers(answer),
-    uneven && h('p', null, h('b', null, uneven)),
+    uneven && h('p', null, h('b', null, withNode(uneven))),
     groups.length > 0 && sizes(groups),
-    namedRows('Servers', 'group', shown),
+    namedRows('Servers', 'group', shown.map(named)),
     more,
   ];
 }
@@ -168,7 +172,8 @@ function change({ answers, now, name }) {
 
 function find({ answers, name }) {
   const found = matches(answers, name);
-  const row = ([kind, name]) => h('li', { key: `${kind} ${name}` }, link(kind, name), dim(kind));
+  const row = ([kind, name, servers]) =>
+    h('li', { key: `${kind} ${name}` }, link(kind, name), dim(kind, servers && ` of server ${serverNames(servers)}`));
   return [
     head(name ? 'Results for' : 'All groups', name),
     found ? firstRows(count(found.length, 'result'), 'panel-find', found, row) : missing(answers.get(about.text(name))),
@@ -178,7 +183,7 @@ function find({ answers, name }) {
 
 function only({ answers, name }) {
   const answer = answers.get(about.state(name));
-  const row = (one) => h('li', { key: one.name }, link('group', one.name), dim(one.reason));
+  const row = (one) => h('li', { key: one.name }, link('group', one.name), dim(withNode(one.reason)));
   const groups = answer?.value?.groups;
   return [
     head('Groups', STATES[name] ?? name),
@@ -186,5 +191,8 @@ function only({ answers, name }) {
     groups?.length === 0 && h('p', { class: 'dim' }, 'None.'),
   ];
 }
+
+// For an address that names nothing.
+export const absent = (noun, name) => [head(noun[0].toUpperCase() + noun.slice(1), name), h('p', null, `There is no such ${noun}.`)];
 
 export const PANELS = { fleet, group, host, pool, zone: place('Zone'), region: place('Region'), change, find, only };

@@ -9,6 +9,9 @@ const IN_CELL = 3;
 // A proxy may take so long to pick up a change.
 const BEHIND = 10_000;
 
+// An idle agent reports once a minute, and its proxy may have ended since: only a recent report is shown as good.
+const RECENT = 10_000;
+
 const WHY = {
   'no-group': 'belongs to no group',
   'no-replica': 'has no replica to read from',
@@ -29,6 +32,13 @@ export function proxyConditions(status) {
     if (behind === 0) return ['good', proxy.state];
     return [behind > BEHIND ? 'bad' : 'warn', `${proxy.state}, outdated for ${span(behind)}`];
   };
+}
+
+// The state of a proxy with an agent is that of its last report.
+function reportedState(proxy, [level, words]) {
+  if (proxy.state === 'connected') return state(level, words);
+  const age = proxy['silent-ms'];
+  return [state(level === 'good' && age > RECENT ? 'dim' : level, words), h('span', { class: 'dim' }, `, reported ${span(age)} ago`)];
 }
 
 function inCell(key, noun, items) {
@@ -67,11 +77,10 @@ export function proxies(status) {
     proxy.address,
     proxy.kind,
     proxy.pools.map(version),
-    state(...condition(proxy)),
-    proxy.state === 'connected' ? '' : `${span(proxy['silent-ms'])} ago`,
+    reportedState(proxy, condition(proxy)),
     ...routes(proxy),
   ]);
-  const columns = [['Proxy', 'address'], ['Kind', 'wide'], ['Pool versions'], ['State'], ['Last report', 'wide']];
+  const columns = [['Proxy', 'address'], ['Kind', 'wide'], ['Pool versions'], ['State']];
   return section('Proxies', table('proxies', [...columns, ...ROUTE_COLUMNS], rows, ROWS));
 }
 
@@ -83,7 +92,7 @@ export function proxiesOfPool(status, name) {
     proxy.address,
     own.version || '',
     own['requests-per-second'] ?? '',
-    state(...condition(proxy, [own])),
+    reportedState(proxy, condition(proxy, [own])),
     ...routes(proxy),
   ];
   const rows = status.proxies.flatMap((proxy) => proxy.pools.filter((own) => own.name === name).map(row(proxy)));

@@ -1,9 +1,10 @@
 // Redis Clusters: the table of all, and one with its nodes.
 
+import { withNode } from './commands.js';
 import { h, link, section, state, table } from './elements.js';
 import { memory } from './fleet.js';
 import { history } from './history.js';
-import { count, hostOf, span } from './words.js';
+import { count, downtime, hostOf, span } from './words.js';
 
 const SLOTS = 16384;
 const ROWS = 40;
@@ -26,7 +27,7 @@ export function redisClusters(status) {
 }
 
 function answers(node) {
-  if (node['down-ms'] !== null) return state(node.state === 'down' ? 'bad' : 'warn', `unreachable for ${span(node['down-ms'])}`);
+  if (node['down-ms'] !== null) return state(node.state === 'down' ? 'bad' : 'warn', `unreachable for ${downtime(node)}`);
   if (node.state !== 'up') return state('warn', 'unknown');
   if (node['is-primary'] || node.shard === null) return state('good', 'up');
   return node['in-sync'] ? state('good', 'in sync') : state('warn', 'not in sync');
@@ -46,7 +47,7 @@ export function redisCluster(one, past, now) {
       h(
         'ul',
         { class: 'findings' },
-        all.map(({ what, text }) => h('li', null, h('b', null, what), ` ${text}`)),
+        all.map(({ what, text }) => h('li', null, h('b', null, what), ` ${withNode(text)}`)),
       ),
     );
   const nodes = one.instances.map((node) => [
@@ -76,7 +77,7 @@ export function redisCluster(one, past, now) {
     ['Hottest slot', 'wide'],
     ['Version', 'wide'],
   ];
-  const spares = one.spares.map((spare) => [spare.address, spare.address, spare.zone, spare.unfit || 'ready']);
+  const spares = one.spares.map((spare) => [spare.address, spare.address, spare.zone, withNode(spare.unfit || 'ready')]);
   return [
     h('h2', { class: 'title' }, 'Redis Cluster ', h('b', null, row.name), ' ', state(LEVEL[row.health], row.health)),
     h('p', null, `${count(row.shards, 'shard')}, ${served(row)} served, ${row['nodes-agreeing']} of ${row.nodes} nodes agree.`),

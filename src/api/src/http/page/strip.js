@@ -52,7 +52,8 @@ export function failoversSince(answers, since) {
 
 function inWords(lane, records) {
   const [{ what }, { by }] = [records[0], records.at(-1)];
-  const who = by && (by.operator || by.user) ? `, ${author({ ...by, reason: '' })}` : '';
+  const isOnlyAuthor = by && records.every((record) => record.by?.operator === by.operator && record.by?.user === by.user);
+  const who = isOnlyAuthor && (by.operator || by.user) ? `, ${author({ ...by, reason: '' })}` : '';
   if (lane === 2) {
     if (records.length > 1) return `${count(records.length, 'change')}${who}`;
     const { kind, names, option, before } = what.changed.values[0] ?? { kind: 'change', names: [] };
@@ -66,8 +67,9 @@ function inWords(lane, records) {
   const done = switches.filter(({ fault, kind }) => !fault && kind !== 'stray');
   if (done.length === 0) return `${subject} not ${lane === 0 ? 'failed over' : 'moved'}`;
   const longest = Math.max(...done.map((one) => one['outage-ms'] ?? one['promoted-ms'] ?? 0));
-  if (lane === 0) return longest > 0 ? `${subject} unavailable for ${span(longest)}` : `${subject} failed over`;
-  return `${subject} moved${longest > 0 ? ` in ${span(longest)}` : ''}${who}`;
+  const upTo = done.length > 1 ? 'up to ' : '';
+  if (lane === 0) return longest > 0 ? `${subject} unavailable for ${upTo}${span(longest)}` : `${subject} failed over`;
+  return `${subject} moved${longest > 0 ? ` in ${upTo}${span(longest)}` : ''}${who}`;
 }
 
 function marks(lane, records, { now, width, chosen }) {
@@ -90,7 +92,7 @@ function marks(lane, records, { now, width, chosen }) {
       key: first.revision,
       href: `#change/${range}`,
       class: range === chosen ? 'chosen' : null,
-      title: `${words}, ${ago(now - last.at)}`,
+      title: `${words}, ${first === last ? '' : 'the latest '}${ago(now - last.at)}`,
       style: { left: `${((100 * x) / width).toFixed(2)}%` },
     };
     return h('a', properties, h('span', { class: side }, words));

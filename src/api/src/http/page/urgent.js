@@ -1,6 +1,7 @@
 // The lines below the band: each problem, the worst first; then recent failovers, and what is under way.
 
 import { isSuffered } from './advice.js';
+import { withNode } from './commands.js';
 import { h, link } from './elements.js';
 import { problem } from './findings.js';
 import { drainProgress, splitProgress, waits } from './fleet.js';
@@ -16,7 +17,7 @@ export function urgent(answers, map, now) {
   // The lines of suspects are newer, and count down.
   const shown = status.problems.filter((one) => one.kind !== 'primary-silent' || map.suspects.length === 0);
   const lines = (isMeant) => shown.filter(isMeant).map((one) => problem(status, one));
-  const problems = [...lines(isSuffered), ...suspectLines(status, map.suspects, now), ...lines((one) => !isSuffered(one))];
+  const problems = [...lines(isSuffered), ...suspectLines(map.suspects, now), ...lines((one) => !isSuffered(one))];
   const work = [
     ...failoverLines(recentFailovers(answers, map, now), now),
     ...underWay(status, answers.get('v1/changes')?.value, map, now),
@@ -53,7 +54,7 @@ function underWay(status, changes, map, now) {
     ...few(splits, splitProgress, (number) => `${count(number, 'group')} are being split`),
     ...few(
       clusters,
-      (row) => [link('group', row.name), `: ${row.work.join('; ')}`, waits(row)],
+      (row) => [link('group', row.name), `: ${withNode(row.work.join('; '))}`, waits(row)],
       (number) => `${number} Redis Clusters are under maintenance`,
     ),
     ...(balance ? [`rebalancing primaries across hosts: ${balance.left} left to move`] : []),

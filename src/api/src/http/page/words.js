@@ -22,23 +22,6 @@ export function kindOfSwitch(switched) {
   return address(from) === address(to) ? 'it stays the primary' : 'it resyncs from the primary';
 }
 
-// `7 writes to 5 keys were lost (924 bytes)`
-export function lostWrites({ counted, unknown }) {
-  if (unknown) {
-    const most = unknown['bytes-max'] === undefined ? '' : `, at most ${count(unknown['bytes-max'], 'byte')}`;
-    return `write loss unknown${most}: ${unknown.why}`;
-  }
-  const { writes, keys, bytes } = counted;
-  if (writes === 0) return 'no write was lost';
-  return `${count(writes, 'write')} to ${count(keys, 'key')} ${writes === 1 ? 'was' : 'were'} lost (${count(bytes, 'byte')})`;
-}
-
-// The verdict on a loss in a group with confirming-replicas.
-export function confirmedLoss({ confirmed }) {
-  if (!confirmed) return '';
-  return confirmed === 'none' ? '; no confirmed write was lost' : '; confirmed writes may be lost';
-}
-
 // `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`
 export function span(ms) {
   const seconds = Math.floor(ms / 1000);
@@ -77,8 +60,21 @@ export function local(ms) {
   return date.getTimezoneOffset() === 0 ? '' : `, ${two(date.getHours())}:${two(date.getMinutes())} local`;
 }
 
+// `02:41:07 UTC`, with the date unless that is today's.
+export const timeOfDay = (ms, now) => utc(ms).slice(utc(ms).startsWith(utc(now).slice(0, 10)) ? 11 : 0);
+
 // `02:41:07 UTC, 03:41 local`
-export const clockTime = (ms) => utc(ms).slice(11) + local(ms);
+export const clockTime = (ms, now) => timeOfDay(ms, now) + local(ms);
+
+// How long the subject of a row has been down: `23 s`, or `at least 1.5 s` if the node has not seen it up.
+export const downtime = (row) => `${row['never-seen-up'] ? 'at least ' : ''}${span(row['down-ms'] ?? 0)}`;
+
+// `s1, s2`. A ketama pool has eight servers for each group.
+export const serverNames = (names) => (names.length > 3 ? `${names[0]}, ${names[1]} and ${names.length - 2} more` : names.join(', '));
+
+// `3 groups`, or `3 servers, 2 groups` if servers of the pool share a group.
+export const poolSize = ({ servers, groups }) =>
+  groups === undefined ? count(servers, 'group') : `${count(servers, 'server')}, ${count(groups, 'group')}`;
 
 // `1.2 TiB`, `900 KiB`
 export function size(bytes) {
