@@ -90,7 +90,8 @@ fn every_command_on_the_page_works_as_copied() {
     reader.run("maintenance resume", &[], "");
 
     cluster.nodes[2].kill();
-    browser.wait_for("Start it, or: \ncfgserver node replace 3");
+    browser.wait_for("If its data is lost:");
+    assert!(!browser.text().contains("Start it, or"), "{}", browser.text());
     cluster.leader();
     // The real command would wait for a new node.
     reader.run("node replace 3", &[], "--dry-run");

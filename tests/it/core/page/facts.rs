@@ -16,7 +16,7 @@ servers = [{ name = "s1", group = "one" }, { name = "s2", group = "one" }, { nam
 fn failover(console: &Console, group: &str) -> Json {
     wait_for(&format!("{group} has failed over"), FAILOVER, || {
         let records: Vec<Json> =
-            serde_json::from_str(&console.node().call(&["CFG", "HISTORY", group, "JSON"]).text()).ok()?;
+            serde_json::from_str(console.node().call(&["CFG", "HISTORY", group, "JSON"]).text()).ok()?;
         records.into_iter().find(|record| record["what"]["switched"]["promoted-ms"].is_number())
     })
 }

@@ -1,10 +1,14 @@
 //! Old data looks old, and the page says how old it is.
 
-use cfgserver_test_support::{Lab, SOON, wait_until};
+use std::time::Duration;
+
+use cfgserver_test_support::{FAILOVER, Lab, SOON, wait_until};
 use serde_json::{Value as Json, json};
 
 use super::browser::Browser;
 use super::console::{Console, HEALTHY};
+
+const PROMPT: &str = "If the browser asks for credentials, log in as a cfgserver user.";
 
 /// Holds back the requests whose paths contain this text, until `window.release()`.
 fn hold(browser: &Browser, path: &str) {
@@ -66,7 +70,7 @@ fn old_data_looks_old_until_the_node_has_sent_new_data() {
     assert_looks_old(browser);
 
     // The data is as old as the last change on the node's disk.
-    let status: Json = serde_json::from_str(&cluster.nodes[0].call(&["CFG", "STATUS"]).text()).unwrap();
+    let status: Json = serde_json::from_str(cluster.nodes[0].call(&["CFG", "STATUS"]).text()).unwrap();
     let stored = status["stored-at-ms"].as_u64().unwrap();
     assert!(status["time-ms"].as_u64().unwrap() - stored > 5_000, "{status}");
     let time = browser.run(&format!("return new Date({stored}).toISOString().slice(11, 19)"));
@@ -75,7 +79,7 @@ fn old_data_looks_old_until_the_node_has_sent_new_data() {
 }
 
 #[test]
-fn a_page_whose_user_is_removed_shows_its_data_as_old() {
+fn a_page_whose_user_is_removed_looks_old_and_leaves_time_for_a_password() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };
     let _members = console.add_group(&lab, "shop");
@@ -87,6 +91,14 @@ fn a_page_whose_user_is_removed_shows_its_data_as_old() {
     browser.visit(&format!("http://viewer:secret@{}/", console.http[0]));
     browser.wait_for("shop");
     admin.call(&["ACL", "DELUSER", "viewer"]);
-    browser.wait_for_all(&["Showing data from", "og in as a cfgserver user"]);
+    browser.wait_for_all(&["Showing data from", PROMPT]);
     assert_looks_old(browser);
+
+    // The browser holds the request while it asks for a password. Other requests are given up after 15 s, which would close the dialog.
+    let age = "return Number(/(\\d+) s ago/.exec(document.getElementById('source').textContent)[1])";
+    wait_until("the data is 20 s old", FAILOVER, || {
+        std::thread::sleep(Duration::from_secs(1));
+        browser.run(age).as_u64() >= Some(20)
+    });
+    assert!(browser.texts("#source")[0].ends_with(PROMPT), "{}", browser.text());
 }

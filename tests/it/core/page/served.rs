@@ -47,7 +47,7 @@ fn the_headline_says_that_all_clients_are_served_only_if_that_is_known() {
     show(json!({"problems": [waiting]}), served);
     let line = browser.run("return document.querySelector('#urgent li').textContent");
     assert!(
-        line.as_str().unwrap().contains("it is off. Enable it with: cfgserver maintenance resume --node "),
+        line.as_str().unwrap().contains("it is offTo let them run: cfgserver maintenance resume --node "),
         "{line}"
     );
 

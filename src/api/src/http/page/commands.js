@@ -81,12 +81,18 @@ function copy({ currentTarget: button }) {
   setTimeout(() => delete button.dataset.done, 2_000);
 }
 
+/**
+ * A browser would break a line between the dashes of an option.
+ * @param {string} line
+ */
+const unbroken = (line) => line.split(/(?<= )(--[a-z-]+)/).map((part, at) => (at % 2 ? h('span', { class: 'option' }, part) : part));
+
 /** @param {string} line */
 export const copyable = (line) =>
   h(
     'span',
     { class: 'command' },
-    h('code', null, line),
+    h('code', null, unbroken(line)),
     h('button', { type: 'button', onclick: copy, 'aria-label': `Copy ${line}` }, 'Copy'),
   );
 

@@ -51,7 +51,11 @@ function line(key, one, about, text) {
 // The names are here: no command has to be typed for them.
 const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
 
-// The text of a finding, and below it what to do. A command with which the text ends is offered there, and not again below.
+// A last sentence that only introduces a command, such as `Start it, or`.
+const LEAD_IN = /\. [^.;:]{1,40}$/;
+
+// The text of a finding, and below it what to do. A command with which the text ends is offered once: below, in place of its lead-in,
+// or else within its sentence.
 function withAdvice(one, about) {
   const name = one.count === 1 && about.length === 1 ? about[0][0] : undefined;
   // A line for the host of a node is about that node.
@@ -62,12 +66,15 @@ function withAdvice(one, about) {
     typed: line ? (node === undefined ? line : withNode(line, node)) : commandLine(command, names),
   }));
   const text = withoutLists(one.text);
+  const last = steps.find(({ plain }) => text.endsWith(`: ${plain}`));
+  const before = last ? text.slice(0, -`: ${last.plain}`.length) : text;
+  const hasLeadIn = last && LEAD_IN.test(before);
   // The line of a list unfolds it, and so can have no button.
-  const last = about.length > 1 ? undefined : steps.find(({ plain }) => text.endsWith(`: ${plain}`));
-  const others = steps.filter((step) => step !== last).map(({ words, typed }) => [`${words} `, copyable(typed), ' ']);
+  const inText = last && !hasLeadIn && about.length <= 1 ? last : undefined;
+  const others = steps.filter((step) => step !== inText).map(({ words, typed }) => [`${words} `, copyable(typed), ' ']);
   return {
-    text: withNode(last ? text.slice(0, -last.plain.length) : text),
-    command: last && copyable(last.typed),
+    text: withNode(hasLeadIn ? before.replace(LEAD_IN, '') : inText ? `${before}: ` : text),
+    command: inText && copyable(inText.typed),
     remedy: h('p', { class: 'do' }, others, manual(one.kind)),
   };
 }

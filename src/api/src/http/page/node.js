@@ -6,6 +6,8 @@ const PAUSE = 1_000;
 const PAUSE_HIDDEN = 30_000;
 // The node may send nothing for so long.
 const PATIENCE = 15_000;
+// A browser holds a request while it asks for a password, and ending the request would close that dialog.
+const PATIENCE_FOR_LOGIN = 120_000;
 // After so long without a reply, the last one counts as old.
 export const SILENT = 5_000;
 // With more instances, the status is asked for less often, and with the first rows of its lists alone.
@@ -83,18 +85,34 @@ function pause(ms) {
   });
 }
 
+// Whether the node answers a request that needs no login.
+const isAlive = () =>
+  fetch(`${root}live`, { signal: AbortSignal.timeout(SILENT), cache: 'no-store' }).then(
+    (response) => response.ok,
+    () => false,
+  );
+
 // A reply that arrives slowly is no silence: each part extends the time limit.
 async function receive(path) {
   const limit = new AbortController();
+  const startedAt = performance.now();
   let timer = null;
+  // The map is asked for first, so the browser holds that request.
+  let isHeld = path.startsWith('v1/map');
+  const giveUp = async () => {
+    const mayBeLogin = isHeld && performance.now() - startedAt < PATIENCE_FOR_LOGIN && (await isAlive());
+    if (mayBeLogin) extend();
+    else limit.abort();
+  };
   const extend = () => {
     clearTimeout(timer);
-    // The browser may ask for a password first, and typing takes its time.
-    if (contact.answeredAt !== null) timer = setTimeout(() => limit.abort(), PATIENCE);
+    // Until the first reply, there is nothing that could grow old.
+    if (contact.answeredAt !== null) timer = setTimeout(giveUp, PATIENCE);
   };
   try {
     extend();
     const response = await fetch(root + path, { signal: limit.signal, cache: 'no-store', headers });
+    isHeld = false;
     const parts = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = '';
     for (;;) {
