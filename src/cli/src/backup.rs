@@ -20,6 +20,8 @@ Examples:
   cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
   cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more with cfgserver node add
 
+A backup has no Redis keys. To save those: cfgserver snapshot
+
 To generate a key: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
 
 Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";

@@ -118,8 +118,13 @@ pub(super) struct LocalNode {
 
 /// Returns `None` if its configuration cannot be read.
 pub(super) fn local_node() -> Option<LocalNode> {
+    node_of(local_node_options()?)
+}
+
+/// Returns the options in the configuration of this host's node, or `None` if it cannot be read.
+pub(super) fn local_node_options() -> Option<Layer> {
     let path = Path::new(PACKAGE_FOLDER).join("node.toml");
-    node_of(Layer::from_toml(&files::read(&path, CONFIG_BYTES_MAX).ok()?, &path).ok()?)
+    Layer::from_toml(&files::read(&path, CONFIG_BYTES_MAX).ok()?, &path).ok()
 }
 
 fn node_of(layer: Layer) -> Option<LocalNode> {

@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &["balance", "redis-config", "split", "merge", "forget-proxy", "redis-cluster", "region", "joined"],
     ),
     ("Services and tools", &["serve", "run", "agent", "keeper", "call", "fake-fleet", "completions", "man", "help"]),
-    ("Backup and recovery commands", &["backup", "restore", "recover", "release", "reset-password"]),
+    ("Backup and recovery commands", &["snapshot", "backup", "restore", "recover", "release", "reset-password"]),
 ];
 
 /// Commands to suggest, each with the unknown subcommand names that trigger it. Some of these names
@@ -58,6 +58,7 @@ const SUGGESTIONS: &[(&str, &[&str])] = &[
     ("cfgserver group resume GROUP", &["resume", "unpause"]),
     ("cfgserver maintenance resume", &["continue"]),
     ("cfgserver history", &["audit", "events", "log", "logs"]),
+    ("cfgserver snapshot GROUP --output FOLDER", &["bgsave", "dump", "rdb", "save"]),
     ("cfgserver plan FILE", &["diff"]),
     ("cfgserver import FILE", &["migrate", "sentinel"]),
     ("cfgserver serve", &["daemon", "server", "start"]),

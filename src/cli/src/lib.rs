@@ -30,6 +30,7 @@ mod recovery;
 mod reset_password;
 mod run;
 mod serve;
+mod snapshot;
 mod supervisor;
 mod tls;
 mod to_toml;
@@ -194,7 +195,10 @@ enum CliSubcommand {
     /// Export the groups as a sentinel.conf or a fleet file, without passwords
     #[command(after_help = import::EXPORT_HELP)]
     Export(Box<import::ExportArgs>),
-    /// Back up the cluster state, including all passwords
+    /// Save the keys of a group or a pool as RDB files
+    #[command(after_help = ctl::snapshot::HELP)]
+    Snapshot(Box<QueryArgs<ctl::snapshot::SnapshotOptions>>),
+    /// Back up the cluster state, including all passwords, but no Redis keys
     #[command(after_help = backup::HELP)]
     Backup(Box<backup::BackupArgs>),
     /// Create the data directory of a new cluster from a backup
@@ -305,6 +309,7 @@ pub fn read(
         CliSubcommand::Split(line) => line.read(environment, ctl::split::run),
         CliSubcommand::Merge(line) => line.read(environment, ctl::merge::run),
         CliSubcommand::Export(line) => import::read_export(*line, environment),
+        CliSubcommand::Snapshot(line) => snapshot::read(*line, environment),
         CliSubcommand::Backup(line) => backup::read_backup(*line, environment),
         CliSubcommand::Restore(line) => backup::read_restore(*line, environment),
         CliSubcommand::Recover(options) => Ok(Invocation::tool(move || recovery::recover(&options))),

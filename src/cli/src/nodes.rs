@@ -274,6 +274,10 @@ pub(super) struct TlsArgs {
 }
 
 impl TlsArgs {
+    pub(super) fn has_ca(&self) -> bool {
+        self.tls_ca_cert_file.is_some()
+    }
+
     /// Loads the TLS files for a process that accepts connections itself. They apply even if it
     /// connects to the nodes without TLS.
     pub(super) fn load_server_tls(&mut self) -> Result<Tls, UsageError> {

@@ -22,7 +22,7 @@ pub use options::{
     FORGET_PROXY_HELP, ForgetProxyOptions, MoveOptions, SwitchOptions, TakeoverOptions, UndrainOptions,
     parse_duration_arg,
 };
-pub(super) use progress_bar::with_spinner;
+pub(super) use progress_bar::{Progress, ProgressUnit, WorkBar, with_spinner};
 pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
     AbandonOptions, CloseOptions, ClusterTakeoverOptions, ForgetNodeOptions, PromoteOptions, REDIS_CLUSTER_HELP,

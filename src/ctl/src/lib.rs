@@ -13,5 +13,6 @@ pub mod manage;
 pub mod merge;
 pub mod redis_config;
 pub mod release;
+pub mod snapshot;
 pub mod split;
 pub mod status;

@@ -32,8 +32,10 @@ pub(crate) async fn with_spinner<T>(what: &'static str, work: impl Future<Output
 
 /// What a bar counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ProgressUnit {
+pub(crate) enum ProgressUnit {
     Bytes,
+    /// The total is unknown.
+    ReceivedBytes,
     Primaries,
     /// The total is unknown.
     Keys,
@@ -42,10 +44,10 @@ pub(super) enum ProgressUnit {
 
 /// How much of the work is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Progress {
-    pub(super) unit: ProgressUnit,
-    pub(super) done: u64,
-    pub(super) total: u64,
+pub(crate) struct Progress {
+    pub(crate) unit: ProgressUnit,
+    pub(crate) done: u64,
+    pub(crate) total: u64,
 }
 
 impl Progress {
@@ -73,6 +75,7 @@ impl ProgressUnit {
     fn style(self) -> ProgressStyle {
         let template = match self {
             Self::Bytes => "[{bar:30}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left",
+            Self::ReceivedBytes => "{spinner} {binary_bytes} received, {binary_bytes_per_sec}, {elapsed}",
             Self::Primaries => "[{bar:30}] {pos} of {len} primaries, {per_sec:1}, {eta} left",
             Self::CopiedKeys => "[{bar:30}] {human_pos} of {human_len} keys, {per_sec:0}, {eta} left",
             Self::Keys => "{spinner} {human_pos} keys checked, {per_sec:0}",
@@ -84,11 +87,11 @@ impl ProgressUnit {
 
 /// The bar of one command. It is erased when it is dropped.
 #[derive(Debug, Default)]
-pub(super) struct WorkBar(Option<(ProgressUnit, ProgressBar)>);
+pub(crate) struct WorkBar(Option<(ProgressUnit, ProgressBar)>);
 
 impl WorkBar {
     /// Draws the progress, or erases the bar if there is none.
-    pub(super) fn show(&mut self, progress: Option<Progress>) {
+    pub(crate) fn show(&mut self, progress: Option<Progress>) {
         // Start a new bar when the unit changes or progress goes backwards, so that the old rate does not carry over.
         let continues = |(unit, bar): &(ProgressUnit, ProgressBar)| {
             progress.is_some_and(|now| now.unit == *unit && now.done >= bar.position())
@@ -110,7 +113,7 @@ impl WorkBar {
     }
 
     /// Hides the bar while `print` writes lines.
-    pub(super) fn around(&self, print: impl FnOnce()) {
+    pub(crate) fn around(&self, print: impl FnOnce()) {
         match &self.0 {
             Some((_, bar)) => bar.suspend(print),
             None => print(),

@@ -95,7 +95,18 @@ impl FullSyncLink {
         // Pass on only the `eof` capability: others would change how the RDB is transferred.
         let known = capabilities.filter(|name| *name == MARKED);
         preparing.extend(known.take(1).map(|name| request(["REPLCONF", "capa", name])));
-        let (reply, stream, input) = link.resync(&preparing, "?", "-1").await?;
+        Self::begin_after(link, &preparing).await
+    }
+
+    /// Requests only the RDB, as `redis-cli --rdb` does. From Redis 6.2 on, the instance buffers no writes for this connection.
+    /// `version` is the instance's own: Valkey otherwise chooses an old RDB format, which cannot hold all kinds of keys.
+    pub async fn begin_rdb_only(link: Link, version: &str) -> Result<Self, ResyncError> {
+        let options = [("version", version), ("capa", MARKED), ("rdb-only", "1")];
+        Self::begin_after(link, &options.map(|(name, value)| request(["REPLCONF", name, value]))).await
+    }
+
+    async fn begin_after(link: Link, preparing: &[Vec<Bytes>]) -> Result<Self, ResyncError> {
+        let (reply, stream, input) = link.resync(preparing, "?", "-1").await?;
         let words: Vec<&str> = reply.split(' ').collect();
         let ["+FULLRESYNC", replid, offset] = words.as_slice() else {
             return Err(refusal(&reply));

@@ -1,0 +1,119 @@
+//! Decides which older snapshots `--keep` deletes.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+use cfgserver_model::text::count;
+use cfgserver_model::{GroupName, MissingKeys};
+
+use super::folder::StoredSnapshot;
+use super::manifest::Manifest;
+
+/// The snapshots beyond the number to keep.
+#[derive(Default)]
+pub(super) struct Surplus {
+    pub(super) expired: Vec<StoredSnapshot>,
+    /// Those that stay all the same, each with the reason.
+    pub(super) spared: Vec<(StoredSnapshot, String)>,
+}
+
+/// Returns what is beyond `keep`. The `new` snapshot always stays, even if the clock was set back.
+///
+/// A snapshot is spared if all newer ones that stay lack most keys of one of its groups. Otherwise a timer would replace the last good
+/// copy with those from after a `FLUSHALL`. Each spared snapshot doubles the keys that the next one needs, so they do not pile up.
+pub(super) fn surplus(new: &Manifest, mut older: Vec<StoredSnapshot>, keep: NonZeroUsize) -> Surplus {
+    older.sort_by(|one, other| other.manifest.time.cmp(&one.manifest.time));
+    let mut most_keys: BTreeMap<GroupName, u64> =
+        new.groups.iter().map(|saved| (saved.group.clone(), saved.keys)).collect();
+    let mut surplus = Surplus::default();
+    for (newer, snapshot) in (1..).zip(older) {
+        let is_beyond = newer >= keep.get();
+        let reason = reason_to_spare(&snapshot.manifest, &most_keys);
+        if is_beyond && reason.is_none() {
+            surplus.expired.push(snapshot);
+            continue;
+        }
+        for saved in &snapshot.manifest.groups {
+            most_keys.entry(saved.group.clone()).and_modify(|most| *most = saved.keys.max(*most));
+        }
+        if is_beyond && let Some(reason) = reason {
+            surplus.spared.push((snapshot, reason));
+        }
+    }
+    surplus
+}
+
+fn reason_to_spare(manifest: &Manifest, most_keys: &BTreeMap<GroupName, u64>) -> Option<String> {
+    manifest.groups.iter().find_map(|saved| {
+        let newer = *most_keys.get(&saved.group)?;
+        // A single key may be a whole queue.
+        let is_emptied = newer == 0 && saved.keys > 0;
+        if !is_emptied && !(MissingKeys { actual: newer, expected: saved.keys }).is_most() {
+            return None;
+        }
+        let keys = count(saved.keys, "key");
+        Some(format!("it has {keys} of {}, and no newer snapshot has more than {newer}", saved.group))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::ClusterId;
+
+    use super::*;
+    use crate::snapshot::manifest::SavedGroup;
+
+    fn manifest(day: usize, keys: &[u64]) -> Manifest {
+        let group = |(number, keys): (usize, &u64)| SavedGroup {
+            group: GroupName::new(format!("g{number}")).unwrap(),
+            file: String::new(),
+            time: String::new(),
+            source: String::new(),
+            from_primary: false,
+            release: String::new(),
+            keys: *keys,
+            bytes: 0,
+            crc64: None,
+        };
+        Manifest {
+            name: "p".to_owned(),
+            cluster: ClusterId("c".into()),
+            time: format!("{day:02}"),
+            groups: keys.iter().enumerate().map(group).collect(),
+            pools: Vec::new(),
+        }
+    }
+
+    /// Takes a snapshot a day, with these keys in each group. Returns the days whose snapshots are left.
+    fn days_left(keep: usize, days: &[&[u64]]) -> Vec<usize> {
+        let mut left: Vec<usize> = Vec::new();
+        for (today, keys) in days.iter().enumerate() {
+            let stored =
+                |day: &usize| StoredSnapshot { folder: day.to_string().into(), manifest: manifest(*day, days[*day]) };
+            let older = left.iter().map(stored).collect();
+            let expired = surplus(&manifest(today, keys), older, NonZeroUsize::new(keep).unwrap()).expired;
+            left.retain(|day| expired.iter().all(|snapshot| snapshot.folder != stored(day).folder));
+            left.push(today);
+        }
+        left
+    }
+
+    #[test]
+    fn the_newest_snapshots_stay() {
+        assert_eq!(days_left(2, &[&[100], &[90], &[120], &[70], &[65]]), [3, 4]);
+        assert_eq!(days_left(1, &[&[0], &[0], &[0]]), [2]);
+    }
+
+    #[test]
+    fn the_last_snapshot_before_a_flush_stays_until_the_keys_are_back() {
+        assert_eq!(days_left(2, &[&[99], &[100], &[0], &[3], &[7], &[9]]), [1, 4, 5]);
+        assert_eq!(days_left(1, &[&[1], &[0], &[0]]), [0, 2]);
+        assert_eq!(days_left(1, &[&[100], &[0], &[100]]), [2]);
+    }
+
+    #[test]
+    fn one_flushed_group_spares_the_snapshot_of_its_pool_and_a_merged_one_does_not() {
+        assert_eq!(days_left(1, &[&[100, 100, 100], &[100, 2, 100]]), [0, 1]);
+        assert_eq!(days_left(1, &[&[100, 100], &[200]]), [1]);
+    }
+}
