@@ -4,6 +4,7 @@
 //! commands of a page in their order, and fails when one is left. What the pages say in words, the tests do. Pages that depend on
 //! systemd are followed by `scripts/lib/machines`.
 
+mod backup;
 mod cut_off_node;
 mod cut_off_primary;
 mod daily_tasks;
@@ -25,7 +26,9 @@ pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const ALL: [(&str, fn()); 8] = [
+pub(crate) const ALL: [(&str, fn()); 10] = [
+    ("backup", backup::follow),
+    ("backup-under-run", backup::follow_under_run),
     ("cut-off-primary", cut_off_primary::accidents),
     ("cut-off-primary-under-run", cut_off_primary::under_run),
     ("last-host", cut_off_primary::look_alikes),

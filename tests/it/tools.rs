@@ -13,6 +13,7 @@ mod other_servers;
 mod released_state;
 mod remedies;
 mod rollouts;
+mod snapshots;
 mod sources;
 pub(crate) mod status;
 mod tables;

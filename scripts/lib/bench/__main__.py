@@ -24,6 +24,7 @@ import proxy
 import raft
 import regions
 import resharding
+import snapshots
 import storm
 import table
 from scene import Baseline, Cfgserver, Sentinel
@@ -34,7 +35,8 @@ SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
             "rest": at_rest.measure, "storm": storm.measure, "pauses": storm.pauses, "writes": raft.writes,
             "leader-loss": raft.leader_loss, "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure,
-            "joined": regions.measure_joined, "proxy": proxy.measure, "forward": forward.measure, "resharding": resharding.measure}
+            "joined": regions.measure_joined, "proxy": proxy.measure, "forward": forward.measure, "resharding": resharding.measure,
+            "snapshots": snapshots.measure}
 # Factors for counts and durations with --quick and --smoke.
 QUICK, SMOKE = 0.2, 0.005
 

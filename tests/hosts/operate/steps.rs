@@ -19,6 +19,7 @@ mod refusals;
 mod regions;
 mod restarts;
 mod shards;
+mod snapshots;
 mod splits;
 mod supervised;
 
@@ -72,6 +73,7 @@ const OF_EVERY_FLEET: &[Step] = &[
     planned("min-replicas", 3, refusals::min_replicas),
     planned("forgotten-masterauth", 1, mistakes::forget_masterauth),
     planned("failover", 1, failovers::by_command),
+    planned("snapshot", 1, snapshots::take),
     planned("drain", 3, hosts::drain),
     planned("upgrade", 3, hosts::upgrade),
     planned("restart-agent", 1, hosts::restart_agent),

@@ -84,6 +84,7 @@ fn ask_all(world: &Lab, port: u16, mut check: impl FnMut(&str, i32, &str)) {
         "redis-config",
         "split sigma",
         "backup",
+        &format!("snapshot g --output {}", world.folder().display()),
         "forget-proxy 127.0.0.1:1",
         &format!("import {conf} --apply"),
         "import --mode manage --apply",

@@ -143,6 +143,7 @@ fn the_terms_that_operators_search_for_lead_to_their_pages() {
         ("operations/web-ui", &["web ui"]),
         ("operations/audit-log", &["audit"]),
         ("operations/troubleshooting", &["troubleshooting"]),
+        ("operations/backup", &["snapshot", "restore", "flushall"]),
         ("operations/disaster-recovery", &["disaster recovery"]),
         ("proxies/resharding", &["scaling"]),
         ("proxies/forks", &["allowlist"]),
