@@ -134,9 +134,12 @@ mod tests {
         assert_eq!(grouped.len(), all.len());
         assert_eq!(grouped.into_iter().collect::<BTreeSet<_>>(), all);
         let help = super::program().render_help().to_string();
-        for line in
-            ["Daily commands:\n  status ", "\n\nBackup and recovery commands:\n  backup ", "\n\nOptions:\n", "--config"]
-        {
+        for line in [
+            "Daily commands:\n  status ",
+            "\n\nBackup and recovery commands:\n  snapshot ",
+            "\n\nOptions:\n",
+            "--config",
+        ] {
             assert!(help.contains(line), "{line}:\n{help}");
         }
     }

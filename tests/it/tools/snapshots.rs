@@ -399,7 +399,11 @@ fn a_waiting_transfer_from_the_primary_is_no_member() {
 fn a_pool_whose_groups_are_merged_meanwhile_gives_no_snapshot() {
     let Some(scene) = Scene::open() else { return };
     let groups = scene.pool();
-    groups.iter().for_each(|group| _ = group.members[0].call(&["FLUSHALL"]));
+    assert_eq!(scene.node.run(&["maintenance", "resume"]).0, 0);
+    for group in &groups {
+        // Both have the same key, which would block the merge.
+        group.members[0].call(&["DEL", "born"]);
+    }
     hold_transfer(&groups[0].members[1]);
     let command = scene.begin("p", "log");
     wait_until("the replica is asked", SOON, || is_asked(&groups[0].members[1]));
