@@ -63,7 +63,9 @@ enum Moment {
 
 impl Moment {
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let moment = Timestamp::parse(text).map(Self::At).or_else(|| parse_duration(text).map(Self::Ago));
+        // A bare number could be a year, an hour or a Unix time, so an age needs a unit.
+        let age = if text.contains(char::is_alphabetic) { parse_duration(text) } else { None };
+        let moment = Timestamp::parse(text).map(Self::At).or(age.map(Self::Ago));
         moment.ok_or("expected a date and time in UTC, such as '2026-03-14 02:00', or an age, such as 12h")
     }
 

@@ -75,7 +75,7 @@ pub struct SnapshotOptions {
     /// Folder in which each snapshot gets a dated folder; created if it does not exist
     #[arg(short, long, value_name = "FOLDER")]
     output: PathBuf,
-    /// Afterwards, delete all but this many snapshots of that name. One with far more keys than the newer ones stays [default: delete none]
+    /// Afterwards, delete all but this many snapshots of that name. One with far more data than the newer ones stays [default: delete none]
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
     /// Print JSON
@@ -140,6 +140,7 @@ async fn save(
     let groups = Transfers::new(options, nodes, tls, &draft, &scope).save_all(&scope).await?;
     let end = Scope::read(nodes, &options.name).await.context("cannot check that no keys have moved meanwhile")?;
     scope.check_unchanged(&end)?;
+    end.check_primaries(&groups)?;
     let manifest = Manifest {
         name: options.name.clone(),
         cluster: scope.cluster.clone(),

@@ -18,6 +18,24 @@ pub const PUBLIC: u32 = 0o666;
 
 const MIB: u64 = 1 << 20;
 
+/// The size of a file system, and what is left of it for unprivileged users.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl DiskSpace {
+    /// Returns the space of the file system that has this file or folder.
+    pub fn of(file: &File) -> io::Result<Self> {
+        let disk = rustix::fs::fstatvfs(file)?;
+        Ok(Self {
+            total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+        })
+    }
+}
+
 /// Reads a file. One with more than `bytes_max` fails with [`io::ErrorKind::FileTooLarge`].
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     read_open(&File::open(path)?, bytes_max)

@@ -30,7 +30,7 @@ mod waits;
 mod watch;
 
 pub use balance::{BalancePlan, BalanceRow, check_balance, spread_shards};
-pub use cause::{SPLIT_CAUSE, cause_of_move};
+pub use cause::MoveCause;
 pub use check::check_drain;
 use document::drain_rows;
 pub use document::{DrainPhase, DrainRow, FailbackRow, PlannedRow, PlannedStatus, STUCK_AFTER_MS, pause_notice};

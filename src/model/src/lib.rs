@@ -122,7 +122,7 @@ pub use node::options::{NodeOptions, ScriptPolicy};
 pub use node::order_authority::{ClusterTag, NODE_CHARS, OrderAuthority, OwnCluster};
 pub use node::protection::{NodeProtection, ProtectionWish};
 pub use node::warnings::NodeWarnings;
-pub use node::{Node, NodeRole};
+pub use node::{DISK_RESERVE_BYTES, Node, NodeRole};
 pub use password::Password;
 pub use planned_work::PlannedWorkMode;
 pub use redis_cluster::answers::{

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::MyId;
 
+/// Free space below which a node's disk counts as nearly full, here and in the alert rule. Saved writes and snapshots leave this much,
+/// because a node that cannot write its log cannot lead a failover.
+pub const DISK_RESERVE_BYTES: u64 = 256 << 20;
+
 /// A cfgserver node: its address and its identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {

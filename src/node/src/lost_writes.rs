@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use cfgserver_io::files::DiskSpace;
+use cfgserver_model::DISK_RESERVE_BYTES;
 use cfgserver_model::{Address, Fork, Group};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -23,8 +25,6 @@ const UNFINISHED: &str = ".part";
 const NAME_MAX: usize = 100;
 /// The folder in the data directory, unless the operator names another.
 const DEFAULT_FOLDER: &str = "lost-writes";
-/// Space that saved writes leave free on the disk of the data directory. A node that cannot write its log cannot lead a failover.
-const RAFT_RESERVE_BYTES: u64 = 256 << 20;
 
 /// The directory in which lost writes are saved, with its size limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl LostWritesFolder {
             return None;
         }
         let path = path.unwrap_or_else(|| data_dir.join(DEFAULT_FOLDER));
-        Some(Self { path, bytes_max, data_dir: data_dir.to_owned(), reserve_bytes: RAFT_RESERVE_BYTES })
+        Some(Self { path, bytes_max, data_dir: data_dir.to_owned(), reserve_bytes: DISK_RESERVE_BYTES })
     }
 
     fn create_dir(&self) -> io::Result<()> {
@@ -188,8 +188,7 @@ impl LostWritesFileWriter {
 }
 
 fn free_bytes(path: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(path)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    Ok(DiskSpace::of(&File::open(path)?)?.free_bytes)
 }
 
 fn create(path: &Path) -> io::Result<File> {

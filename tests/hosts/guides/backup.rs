@@ -65,6 +65,7 @@ struct Commands {
     resume: String,
     show_ring: String,
     stop: String,
+    count_flushes: String,
     cut_flush: String,
 }
 
@@ -86,7 +87,8 @@ impl Commands {
         let show_ring = page.take("cfgserver call CFG POOL sigma");
         page.take(&pause);
         let stop = page.take("systemctl stop ");
-        let cut_flush = page.take("cp -a ");
+        let count_flushes = page.take("cp -a ");
+        let cut_flush = page.take("perl ");
         page.end();
         Self {
             snapshot,
@@ -99,6 +101,7 @@ impl Commands {
             resume,
             show_ring,
             stop,
+            count_flushes,
             cut_flush,
         }
     }
@@ -133,12 +136,18 @@ impl Commands {
     }
 
     fn undo_by_append_only_file(&self, node: &Machine, orders: &Group<'_>) {
-        orders.write_keys(1_201..=1_300);
+        // This key must not come back, because its flush is intended.
+        orders.write_keys(9_001..=9_001);
+        orders.flush("FLUSHALL");
+        orders.write_keys(1..=1_300);
         orders.flush("flushall");
         orders.flush("FLUSHALL ASYNC");
         orders.write_keys(1_301..=1_310);
         node.types(&self.pause);
-        type_lines(&orders.hosts[0], &format!("{}\n{}", self.stop, self.cut_flush));
+        type_lines(
+            &orders.hosts[0],
+            &[&self.stop, &self.count_flushes, &self.cut_flush, &self.cut_flush].map(|lines| lines.trim()).join("\n"),
+        );
         self.start_and_resume(node, orders, 1_310);
     }
 

@@ -329,7 +329,7 @@ fn a_full_disk_leaves_the_earlier_snapshots() {
     );
     let (code, said) = shown(&in_namespace(&script).unwrap());
     assert_eq!(code, 0, "{said}");
-    for part in ["cannot write g.rdb: No space left on device", UNCHANGED, "left: 1\n"] {
+    for part in ["cannot write g.rdb: the disk is nearly full", UNCHANGED, "left: 1\n"] {
         assert!(said.contains(part), "{said}");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cfgserver_model::text::{count, format_duration};
-use cfgserver_model::{Group, Node, NodeId, NodeRole, NodeWarnings};
+use cfgserver_model::{DISK_RESERVE_BYTES, Group, Node, NodeId, NodeRole, NodeWarnings};
 use cfgserver_protocol::{NodeStatus, PeerStatus};
 use cfgserver_state::{State, Zones};
 
@@ -13,8 +13,6 @@ use super::findings::{finding, note};
 use super::{Finding, Kind, NodeRow, StatusInput, access, certificates, disputes};
 
 const MIB: u64 = 1 << 20;
-/// Free space below which a disk counts as nearly full. The alert rule uses the same threshold.
-const DISK_FREE_MIN: u64 = 256 * MIB;
 
 /// Whether a node's host is drained, so that downtime is expected.
 pub(super) fn is_drained(sources: &StatusInput<'_>, node: &Node) -> bool {
@@ -110,7 +108,7 @@ fn without_outside_address(sources: &StatusInput<'_>) -> Option<Finding> {
 
 /// Whether the disk of this node has too little free space.
 pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
-    node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_FREE_MIN)
+    node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_RESERVE_BYTES)
 }
 
 /// Reports nodes that are low on disk space.

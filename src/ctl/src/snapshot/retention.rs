@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-use cfgserver_model::text::count;
-use cfgserver_model::{GroupName, MissingKeys};
+use cfgserver_model::GroupName;
+use cfgserver_model::text::{count, data_size};
 
 use super::folder::StoredSnapshot;
 use super::manifest::Manifest;
@@ -19,22 +19,29 @@ pub(super) struct Surplus {
 
 /// Returns what is beyond `keep`. The `new` snapshot always stays, even if the clock was set back.
 ///
-/// A snapshot is spared if all newer ones that stay lack most keys of one of its groups. Otherwise a timer would replace the last good
-/// copy with those from after a `FLUSHALL`. Each spared snapshot doubles the keys that the next one needs, so they do not pile up.
+/// A snapshot is spared if all newer ones that stay have less than half of the keys or the bytes of one of its groups. Otherwise a timer
+/// would replace the last good copy with those from after a `FLUSHALL`. Keys alone would not show that: an application recreates its few
+/// big keys within seconds. Each spared snapshot doubles the data that the next one needs, so they do not pile up.
 pub(super) fn surplus(new: &Manifest, mut older: Vec<StoredSnapshot>, keep: NonZeroUsize) -> Surplus {
     older.sort_by(|one, other| other.manifest.time.cmp(&one.manifest.time));
-    let mut most_keys: BTreeMap<GroupName, u64> =
-        new.groups.iter().map(|saved| (saved.group.clone(), saved.keys)).collect();
+    let mut largest: BTreeMap<GroupName, DataSize> = new
+        .groups
+        .iter()
+        .map(|saved| (saved.group.clone(), DataSize { keys: saved.keys, bytes: saved.bytes }))
+        .collect();
     let mut surplus = Surplus::default();
     for (newer, snapshot) in (1..).zip(older) {
         let is_beyond = newer >= keep.get();
-        let reason = reason_to_spare(&snapshot.manifest, &most_keys);
+        let reason = reason_to_spare(&snapshot.manifest, &largest);
         if is_beyond && reason.is_none() {
             surplus.expired.push(snapshot);
             continue;
         }
         for saved in &snapshot.manifest.groups {
-            most_keys.entry(saved.group.clone()).and_modify(|most| *most = saved.keys.max(*most));
+            if let Some(most) = largest.get_mut(&saved.group) {
+                most.keys = most.keys.max(saved.keys);
+                most.bytes = most.bytes.max(saved.bytes);
+            }
         }
         if is_beyond && let Some(reason) = reason {
             surplus.spared.push((snapshot, reason));
@@ -43,16 +50,22 @@ pub(super) fn surplus(new: &Manifest, mut older: Vec<StoredSnapshot>, keep: NonZ
     surplus
 }
 
-fn reason_to_spare(manifest: &Manifest, most_keys: &BTreeMap<GroupName, u64>) -> Option<String> {
+struct DataSize {
+    keys: u64,
+    bytes: u64,
+}
+
+fn reason_to_spare(manifest: &Manifest, largest: &BTreeMap<GroupName, DataSize>) -> Option<String> {
     manifest.groups.iter().find_map(|saved| {
-        let newer = *most_keys.get(&saved.group)?;
-        // A single key may be a whole queue.
-        let is_emptied = newer == 0 && saved.keys > 0;
-        if !is_emptied && !(MissingKeys { actual: newer, expected: saved.keys }).is_most() {
+        let newer = largest.get(&saved.group)?;
+        let (own, most) = if newer.keys * 2 < saved.keys {
+            (count(saved.keys, "key"), newer.keys.to_string())
+        } else if newer.bytes * 2 < saved.bytes {
+            (data_size(saved.bytes), data_size(newer.bytes))
+        } else {
             return None;
-        }
-        let keys = count(saved.keys, "key");
-        Some(format!("it has {keys} of {}, and no newer snapshot has more than {newer}", saved.group))
+        };
+        Some(format!("it has {own} of {}, and no newer snapshot has more than {most}", saved.group))
     })
 }
 
@@ -109,6 +122,20 @@ mod tests {
         assert_eq!(days_left(2, &[&[99], &[100], &[0], &[3], &[7], &[9]]), [1, 4, 5]);
         assert_eq!(days_left(1, &[&[1], &[0], &[0]]), [0, 2]);
         assert_eq!(days_left(1, &[&[100], &[0], &[100]]), [2]);
+        assert_eq!(days_left(1, &[&[3], &[1]]), [0, 1]);
+    }
+
+    #[test]
+    fn a_snapshot_stays_if_its_big_keys_have_been_recreated_nearly_empty() {
+        let of_size = |day, bytes| {
+            let mut manifest = manifest(day, &[4]);
+            manifest.groups[0].bytes = bytes;
+            manifest
+        };
+        let older = vec![StoredSnapshot { folder: "old".into(), manifest: of_size(0, 3 << 20) }];
+        let found = surplus(&of_size(1, 264), older, NonZeroUsize::MIN);
+        assert!(found.expired.is_empty());
+        assert_eq!(found.spared[0].1, "it has 3.0 MiB of g0, and no newer snapshot has more than 264 B");
     }
 
     #[test]

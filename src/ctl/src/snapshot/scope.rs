@@ -12,7 +12,7 @@ use cfgserver_model::{ClusterId, Group, GroupName};
 use cfgserver_state::State;
 use cfgserver_state::backup::Backup;
 
-use super::manifest::SavedRing;
+use super::manifest::{SavedGroup, SavedRing};
 
 /// What a name means in the nodes' state at one moment.
 pub(super) struct Scope {
@@ -67,6 +67,20 @@ impl Scope {
                 is_same,
                 "pool {} has changed during the snapshot, so keys may have moved: run the command again",
                 pool.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Fails if a file is from a primary that has been replaced. Behind a partition, it may have lacked its successor's writes.
+    pub(super) fn check_primaries(&self, files: &[SavedGroup]) -> anyhow::Result<()> {
+        for saved in files.iter().filter(|saved| saved.from_primary) {
+            let primary = self.state.group_named(saved.group.as_str()).map(|group| group.primary.to_string());
+            ensure!(
+                primary.as_ref() == Some(&saved.source),
+                "{} is no longer the primary of {}: run the command again",
+                saved.source,
+                saved.group
             );
         }
         Ok(())

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cfgserver_io::clock::Clock;
+use cfgserver_io::files::DiskSpace;
+use cfgserver_model::DISK_RESERVE_BYTES;
+use cfgserver_model::text::data_size;
 use cfgserver_redis::{FullSyncLink, RdbFraming};
 
 use super::checksum::RdbChecker;
@@ -25,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn save(
     source: Source<'_>,
     name: String,
-    mut file: &File,
+    file: &File,
     received_bytes: &Cell<u64>,
 ) -> anyhow::Result<SavedGroup> {
     let mut link = tokio::select! {
@@ -35,7 +38,10 @@ pub(super) async fn save(
     // The instance forks now, and later writes are not in the file. If a replica is resynced from here on, it closes the connection.
     let time = utc(Clock::start().wall());
     let info = source.check_again().await?;
-    ensure!(link.offset >= source.info.data_offset(), "the instance was resynced");
+    ensure!(
+        link.offset >= source.info.data_offset(),
+        "the instance was resynced, or is still saving an earlier snapshot for a replica"
+    );
 
     let framing = loop {
         if let Some(framing) = in_time(link.read_header()).await? {
@@ -48,7 +54,7 @@ pub(super) async fn save(
             break;
         }
         checker.update(&chunk);
-        file.write_all(&chunk).with_context(|| format!("cannot write {name}"))?;
+        write_above_reserve(file, &chunk).with_context(|| format!("cannot write {name}"))?;
         received_bytes.update(|bytes| bytes + chunk.len() as u64);
         // A fast source always has data ready, and would starve the other transfers and Ctrl-C.
         tokio::task::yield_now().await;
@@ -65,6 +71,17 @@ pub(super) async fn save(
         bytes: checker.bytes(),
         crc64: checksum.map(|checksum| format!("{checksum:016x}")),
     })
+}
+
+/// Writes a chunk unless the disk would then be nearly full, because a node or a Redis instance may depend on it. A small disk keeps a
+/// tenth of its size free.
+fn write_above_reserve(mut file: &File, chunk: &[u8]) -> anyhow::Result<()> {
+    let disk = DiskSpace::of(file)?;
+    let reserve = DISK_RESERVE_BYTES.min(disk.total_bytes / 10);
+    // Some network file systems report no size.
+    let has_room = disk.total_bytes == 0 || disk.free_bytes >= reserve + chunk.len() as u64;
+    ensure!(has_room, "the disk is nearly full, and its last {} are left to other programs", data_size(reserve));
+    Ok(file.write_all(chunk)?)
 }
 
 async fn begin(source: &Source<'_>) -> anyhow::Result<FullSyncLink> {

@@ -12,8 +12,7 @@ use cfgserver_failover::planner::{
     VerdictsByNode, plan_manual_failover,
 };
 use cfgserver_maintenance::planned_work::{
-    CleanupBatch, CleanupResult, FleetObservations, PlannedStatus, PlannedStep, PlannedWorkReconciler, SPLIT_CAUSE,
-    cause_of_move,
+    CleanupBatch, CleanupResult, FleetObservations, MoveCause, PlannedStatus, PlannedStep, PlannedWorkReconciler,
 };
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::replies::QueryError;
@@ -567,12 +566,13 @@ impl<R> LeaderEngine<R> {
                         twin: Some(twin),
                         ..FailoverOptions::default()
                     };
-                    self.ask_for(group, options, Some(SPLIT_CAUSE.to_owned()));
+                    let operation = state.group(group).map(|group| MoveCause::Split.describe(state, group, to));
+                    self.ask_for(group, options, operation);
                 }
-                PlannedStep::Move { group, to, write_loss } => {
+                PlannedStep::Move { group, to, write_loss, cause } => {
                     let coordinated = !write_loss && !defects::is_on(Mutation::PlannedMoveLosesWrites);
                     let options = FailoverOptions { coordinated, to: Some(to), ..FailoverOptions::default() };
-                    let operation = state.group(group).map(|group| cause_of_move(state, group, to));
+                    let operation = state.group(group).map(|group| cause.describe(state, group, to));
                     self.ask_for(group, options, operation);
                 }
                 PlannedStep::Clean(order) => self.actions.push(LeaderAction::Clean(order)),

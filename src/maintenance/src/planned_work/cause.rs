@@ -5,40 +5,37 @@ use std::net::IpAddr;
 use cfgserver_model::{Address, Group};
 use cfgserver_state::{Regions, State};
 
-use super::placement::PlacementGoal;
-
-/// Returns the operation for which planned work moves a group's primary to `to`.
-pub fn cause_of_move(state: &State, group: &Group, to: Address) -> String {
-    let primary = group.primary;
-    match PlacementGoal::highest_priority(state, group) {
-        Some(PlacementGoal::Leave) => format!("the removal of {primary} from the group"),
-        Some(PlacementGoal::Drain) => {
-            let host = drained_host(state, group, primary);
-            format!("the drain of {host}{}", drain_request(state, host))
-        }
-        Some(PlacementGoal::Return(back)) if back == to => {
-            let host = drained_host(state, group, back);
-            format!("the end of the drain of {host}{}", drain_request(state, host))
-        }
-        Some(PlacementGoal::Spread(wanted)) if wanted == to => {
-            let reason = group.wish.as_ref().map_or("", |wish| &wish.reason);
-            let regions = Regions::of(state).map(|regions| [primary, to].map(|address| regions.of_ip(address.ip)));
-            match regions {
-                Some([left, entered]) if left != entered => format!("the move to region {entered}{}", quoted(reason)),
-                _ => format!("a rebalancing{}", quoted(reason)),
-            }
-        }
-        // Only a split moves a primary without a placement goal.
-        _ => SPLIT_CAUSE.to_owned(),
-    }
+/// The operation for which a primary moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveCause {
+    /// The primary is leaving its group.
+    Removal,
+    Drain(IpAddr),
+    DrainEnd(IpAddr),
+    /// A rebalancing, or a move to another region.
+    Wish,
+    Split,
 }
 
-pub const SPLIT_CAUSE: &str = "a split of the group";
-
-/// Returns the address by which the host of a member was drained. A host may have several.
-fn drained_host(state: &State, group: &Group, member: Address) -> IpAddr {
-    let mut hosts = state.drains().map(|(host, _)| *host);
-    hosts.find(|host| group.is_on_host(member, |ip| ip == *host)).unwrap_or(member.ip)
+impl MoveCause {
+    /// Describes the operation that moves a group's primary to `to`.
+    pub fn describe(self, state: &State, group: &Group, to: Address) -> String {
+        match self {
+            Self::Removal => format!("the removal of {} from the group", group.primary),
+            Self::Drain(host) => format!("the drain of {host}{}", drain_request(state, host)),
+            Self::DrainEnd(host) => format!("the end of the drain of {host}{}", drain_request(state, host)),
+            Self::Wish => {
+                let reason = quoted(group.wish.as_ref().map_or("", |wish| &wish.reason));
+                let regions =
+                    Regions::of(state).map(|regions| [group.primary, to].map(|address| regions.of_ip(address.ip)));
+                match regions {
+                    Some([left, entered]) if left != entered => format!("the move to region {entered}{reason}"),
+                    _ => format!("a rebalancing{reason}"),
+                }
+            }
+            Self::Split => "a split of the group".to_owned(),
+        }
+    }
 }
 
 /// Says who started or ended a drain, and why.

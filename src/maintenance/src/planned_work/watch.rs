@@ -37,6 +37,7 @@ use super::instances::{drain_blocker, incomplete_data_reason, is_needed_as_bridg
 use super::placement::PlacementGoal;
 use super::split::SplitTracker;
 use super::{BalanceRow, CleanupBatch, DrainRow, PlannedStatus, Visit, drain_rows, majority, wait_reason};
+use crate::planned_work::MoveCause;
 
 /// Maximum number of concurrent switchovers. Proxies that restart for a change do so once for all
 /// of them.
@@ -151,6 +152,7 @@ pub enum PlannedStep {
         to: Address,
         /// Whether the last writes may be lost, as with Redis before 6.2.
         write_loss: bool,
+        cause: MoveCause,
     },
     /// Splits a group in two, by promoting both instances at the same time.
     Part { group: GroupId, to: Address, twin: Address },
@@ -326,7 +328,7 @@ impl PlannedWorkReconciler {
         let left = if drain.is_active() {
             let mut left = 0;
             for group in fleet.state.primaries_on(host) {
-                self.move_away(fleet, group, drain, &mut reasons);
+                self.move_away(fleet, group, (host, drain), &mut reasons);
                 left += 1;
             }
             if left == 0 {
@@ -363,7 +365,13 @@ impl PlannedWorkReconciler {
         waits.or_else(|| given_up().map(|given_up| given_up.to_string()))
     }
 
-    fn move_away(&self, fleet: &mut ReconcilePass<'_>, group: &Group, drain: &Drain, reasons: &mut GroupedReasons) {
+    fn move_away(
+        &self,
+        fleet: &mut ReconcilePass<'_>,
+        group: &Group,
+        (host, drain): (IpAddr, &Drain),
+        reasons: &mut GroupedReasons,
+    ) {
         if let Some(why) = self.move_blocker(fleet, group) {
             // Do not report the group's own switchover as a reason for waiting.
             if !is_switching_over(group) {
@@ -373,7 +381,7 @@ impl PlannedWorkReconciler {
         }
         let seen = fleet.seen.sightings(group.id);
         match PlacementGoal::Drain.destination(fleet.view(group, &seen)) {
-            Ok(to) => begin_move(fleet, group.id, to, drain.write_loss),
+            Ok(to) => begin_move(fleet, group.id, to, drain.write_loss, MoveCause::Drain(host)),
             Err(why) => reasons.add(&group.name, why),
         }
     }

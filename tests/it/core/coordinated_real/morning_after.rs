@@ -95,6 +95,7 @@ fn the_history_explains_a_drain_and_a_crash_after_the_leader_has_gone() {
     assert_eq!(fleet.must(&["history", HOSTS[0], "--until", "1h"]), "No changes recorded.\n");
     assert_eq!(fleet.run(&["history", "127.0.0.20"]).0, 1);
     assert_eq!(fleet.run(&["history", "--since", "last night"]).0, 64);
+    assert_eq!(fleet.run(&["history", "--since", "12"]).0, 64);
     assert_eq!(fleet.run(&["history", "--since", "1h", "--until", "2h"]).0, 1);
 }
 

@@ -125,15 +125,31 @@ fn remedies_are_understood(reader: &Reader<'_>) {
     }
 }
 
+/// Returns the commands at or below `words` that an operator points at a node with `--node`.
+fn connecting_commands(words: &[&str]) -> BTreeSet<String> {
+    let (_, help) = shown(&cfgserver().args(words).arg("-h").output().unwrap());
+    let mut found = BTreeSet::new();
+    if help.contains("--node <") {
+        found.insert(words.join(" "));
+    }
+    let is_list = |section: &&str| section.lines().next().is_some_and(|title| title.ends_with("ommands:"));
+    for row in help.split("\n\n").filter(is_list).flat_map(str::lines) {
+        let name = row.strip_prefix("  ").and_then(|row| row.split(' ').next()).unwrap_or_default();
+        if !["", "help"].contains(&name) {
+            found.extend(connecting_commands(&[words, &[name]].concat()));
+        }
+    }
+    found
+}
+
 #[test]
 fn the_page_knows_the_words_of_the_command_line() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };
     console.browser.wait_for(HEALTHY);
-    for command in with_module(&console.browser, "commands.js", "module.CONNECTING") {
-        let (code, help) = shown(&cfgserver().args(command.split(' ')).arg("--help").output().unwrap());
-        assert!(code == 0 && help.contains("--node <"), "{command}: {help}");
-    }
+    let known: BTreeSet<String> =
+        with_module(&console.browser, "commands.js", "module.CONNECTING").into_iter().collect();
+    assert_eq!(known, connecting_commands(&[]));
     let views = with_module(&console.browser, "commands.js", "module.VIEWS").join(", ");
     let (_, text) = console.node().run(&["status", "qqqqqqqqqqqq"]);
     assert!(text.trim_end().ends_with(&format!("available views: {views}")), "{text}");

@@ -8,6 +8,7 @@ use cfgserver_model::{Address, ClockReading, DesiredPrimary, DurationMs, Group, 
 use cfgserver_state::{PlannedWorkChange, Regions, State};
 use serde::{Deserialize, Serialize};
 
+use crate::planned_work::MoveCause;
 use crate::planned_work::document::PlannedRow;
 use crate::planned_work::placement::PlacementGoal;
 use crate::planned_work::watch::fleet::{ReconcilePass, begin_move};
@@ -142,12 +143,12 @@ fn begin_moves(fleet: &mut ReconcilePass<'_>, ready: &[(&Arc<Group>, Address)]) 
     let pool = |group: &Group| state.pools_of(&group.name).first();
     let first = ready.iter().find(|(group, to)| leaves(group, *to));
     let Some((first, _)) = first.filter(|_| fleet.move_budget > 0) else {
-        return ready.iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+        return ready.iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false, MoveCause::Wish));
     };
     let batch = ready.iter().filter(|(group, to)| leaves(group, *to) && pool(group) == pool(first));
     let batch: Vec<_> = batch.take(BATCH_MAX).collect();
     fleet.move_budget = fleet.move_budget.max(batch.len());
-    batch.into_iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+    batch.into_iter().for_each(|(group, to)| begin_move(fleet, group.id, *to, false, MoveCause::Wish));
 }
 
 /// Returns the target's region if it differs from that of the current primary.

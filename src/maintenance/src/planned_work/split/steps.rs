@@ -9,6 +9,7 @@ use cfgserver_state::{Command, PlannedWorkChange, SplitChange, State};
 
 use super::cleaning::{CleanupBatch, CleanupResult, ScanPosition, lacks_data};
 use super::{SplitPhase, SplitRow, split_rows};
+use crate::planned_work::MoveCause;
 use crate::planned_work::instances::incomplete_data_reason;
 use crate::planned_work::placement::may_lead;
 use crate::planned_work::watch::fleet::{GroupedReasons, ReconcilePass, begin_move};
@@ -219,7 +220,7 @@ impl PlannedWorkReconciler {
             return None;
         }
         if parts(&group.primary) {
-            begin_move(fleet, group.id, to, false);
+            begin_move(fleet, group.id, to, false, MoveCause::Split);
             return None;
         }
         let is_its = |address: &Address| split.instances.contains(address) && may_lead(address);

@@ -10,6 +10,7 @@ use cfgserver_state::{Command, State};
 
 use super::{FleetObservations, LAGS, PlannedStep, own_on, silence_text};
 use crate::planned_work::DrainRow;
+use crate::planned_work::MoveCause;
 use crate::planned_work::instances::{GroupView, is_dead, out_of_sync};
 use crate::planned_work::placement::GroupSightings;
 
@@ -157,12 +158,18 @@ impl<'a> ReconcilePass<'a> {
 }
 
 /// Starts moving a primary, unless the poll's budget is used up or it already moves this group.
-pub(crate) fn begin_move(fleet: &mut ReconcilePass<'_>, group: GroupId, to: Address, write_loss: bool) {
+pub(crate) fn begin_move(
+    fleet: &mut ReconcilePass<'_>,
+    group: GroupId,
+    to: Address,
+    write_loss: bool,
+    cause: MoveCause,
+) {
     let moves = |step: &PlannedStep| matches!(step, PlannedStep::Move { group: known, .. } if *known == group);
     if fleet.move_budget > 0 && !fleet.steps.iter().any(moves) {
         fleet.move_budget -= 1;
         if fleet.shed_reads(group, to) {
-            fleet.steps.push(PlannedStep::Move { group, to, write_loss });
+            fleet.steps.push(PlannedStep::Move { group, to, write_loss, cause });
         }
     }
 }

@@ -11,6 +11,7 @@ use cfgserver_state::PlannedWorkChange;
 
 use super::fleet::{GroupedReasons, ReconcilePass, begin_move};
 use super::{PlannedWorkReconciler, is_switching_over, own_on};
+use crate::planned_work::MoveCause;
 use crate::planned_work::WaitReason;
 use crate::planned_work::instances::{drain_blocker, is_protection_pending};
 use crate::planned_work::placement::PlacementGoal;
@@ -49,7 +50,7 @@ impl PlannedWorkReconciler {
             let seen = fleet.seen.sightings(*id);
             match PlacementGoal::Return(taken.address).destination(fleet.view(group, &seen).with_user_check(fleet.seen))
             {
-                Ok(to) => begin_move(fleet, *id, to, drain.write_loss),
+                Ok(to) => begin_move(fleet, *id, to, drain.write_loss, MoveCause::DrainEnd(host)),
                 Err(why) => {
                     reasons.add(&group.name, why);
                     self.refresh(fleet, *id);

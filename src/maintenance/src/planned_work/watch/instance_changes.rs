@@ -17,6 +17,7 @@ use cfgserver_state::{HalfData, MembersChange};
 
 use super::pace::ResyncRate;
 use super::*;
+use crate::planned_work::MoveCause;
 use crate::planned_work::instance_changes::{JoinProgress, join_progress, members_rows, must_detach};
 use crate::planned_work::{JoinRequirements, MembersPhase, MembersRow, Visit, VisitOrder};
 
@@ -189,7 +190,7 @@ impl PlannedWorkReconciler {
         } else if is_batch {
             for (group, to) in ready {
                 let write_loss = false;
-                begin_move(fleet, group, to, write_loss);
+                begin_move(fleet, group, to, write_loss, MoveCause::Removal);
             }
         }
         self.outsiders.copies_left_ms = self.outsiders.pace.update(&rows, now);

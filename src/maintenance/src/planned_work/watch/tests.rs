@@ -137,8 +137,14 @@ impl Drained {
     /// The primary moves, as the leader would have it.
     fn moves(&mut self, to: Address, run_id: &str) {
         let (group, from) = (self.group(), self.group().primary);
-        let moves = PlannedStep::Move { group: group.id, to, write_loss: false };
-        assert_eq!(self.look(), [moves]);
+        let cause = if group.wish.is_some() {
+            MoveCause::Wish
+        } else if to == THERE {
+            MoveCause::Drain(from.ip)
+        } else {
+            MoveCause::DrainEnd(to.ip)
+        };
+        assert_eq!(self.look(), [PlannedStep::Move { group: group.id, to, write_loss: false, cause }]);
         let run_id = RunId::new(run_id);
         let open = Command::OpenFailover {
             group: group.id,
@@ -169,7 +175,7 @@ impl Drained {
     fn fails(&mut self) {
         let known = self.group();
         let (group, on) = (known.id, known.version);
-        let step = PlannedStep::Move { group, to: THERE, write_loss: false };
+        let step = PlannedStep::Move { group, to: THERE, write_loss: false, cause: MoveCause::Drain(known.primary.ip) };
         assert_eq!(self.look(), [step], "{:?}", self.watch.rows);
         self.apply(Command::OpenFailover {
             group,

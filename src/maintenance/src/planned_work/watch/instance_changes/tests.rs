@@ -160,7 +160,7 @@ fn an_instance_joins_once_it_is_in_sync_and_then_the_primary_hands_over() {
     moving.sees(NEW, follows("c", OLD));
     let (group, write_loss) = (moving.group().id, false);
     let to = REPLICA;
-    assert_eq!(moving.look(), [PlannedStep::Move { group, to, write_loss }]);
+    assert_eq!(moving.look(), [PlannedStep::Move { group, to, write_loss, cause: MoveCause::Removal }]);
 }
 
 #[test]
