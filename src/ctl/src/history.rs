@@ -4,10 +4,11 @@
 //! The node formats the lines; this module only prints them.
 
 use anyhow::bail;
-use cfgserver_client::ask::{EXIT_OK, NodeResult, block_on};
+use cfgserver_client::ask::{CALL_TIMEOUT, EXIT_OK, NodeResult, block_on};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_client::terminal::say_sanitized;
 use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{DurationMs, Revision, Timestamp, parse_duration};
 use cfgserver_state::History;
@@ -15,6 +16,7 @@ use cfgserver_state::sentinel::errors::ErrorReplyKind;
 use clap::Args;
 
 use crate::changes::addresses_of;
+use crate::current_node::current_node;
 use crate::status::say_wrapped;
 
 pub const HELP: &str = "\
@@ -92,7 +94,18 @@ pub fn run(options: &HistoryOptions, nodes: &ClusterClient) -> anyhow::Result<u8
 
 /// Queries the history. A name that no object has may be a host name, and the history knows hosts by their addresses.
 async fn query(nodes: &ClusterClient, object: Option<&str>, options: &[String]) -> anyhow::Result<NodeResult<Reply>> {
-    let reply = nodes.query(&request(object, options)).await?;
+    // A failure is left to the query, which needs other rights.
+    let mut current = current_node(nodes).await;
+    if matches!(current, Ok(None)) {
+        complain!(
+            "cfgserver: warning: no node that was asked is in contact with a leader, so later changes and failovers may be missing"
+        );
+    }
+    let mut ask = async |object: Option<&str>| match &mut current {
+        Ok(Some(node)) => node.query(&request(object, options), CALL_TIMEOUT).await,
+        _ => nodes.query(&request(object, options)).await,
+    };
+    let reply = ask(object).await?;
     let (Some(name), Err(refusal)) = (object, &reply) else {
         return Ok(reply);
     };
@@ -100,7 +113,7 @@ async fn query(nodes: &ClusterClient, object: Option<&str>, options: &[String]) 
         return Ok(reply);
     }
     match addresses_of(nodes, name).await.as_deref() {
-        Ok([address]) => nodes.query(&request(Some(address), options)).await,
+        Ok([address]) => ask(Some(address)).await,
         Ok([]) | Err(_) => Ok(reply),
         Ok(several) => bail!("{name} has several addresses, so give one of them: {}", several.join(", ")),
     }

@@ -5,6 +5,7 @@
 mod admission;
 pub mod call;
 pub mod changes;
+mod current_node;
 pub mod fleet_file;
 pub mod history;
 pub mod import;

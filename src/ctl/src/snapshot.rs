@@ -21,7 +21,7 @@ mod source;
 mod transfer;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ pub struct SnapshotOptions {
     /// Folder in which each snapshot gets a dated folder; created if it does not exist
     #[arg(short, long, value_name = "FOLDER")]
     output: PathBuf,
-    /// Afterwards, delete all but this many snapshots of that name. One with far more data than the newer ones stays [default: delete none]
+    /// Afterwards, delete all but this many snapshots of that name. The last one before a FLUSHALL stays [default: delete none]
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
     /// Print JSON
@@ -141,13 +141,14 @@ async fn save(
     let end = Scope::read(nodes, &options.name).await.context("cannot check that no keys have moved meanwhile")?;
     scope.check_unchanged(&end)?;
     end.check_primaries(&groups)?;
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         name: options.name.clone(),
         cluster: scope.cluster.clone(),
         time: draft.time(),
         groups,
         pools: scope.rings(&end),
     };
+    retention::note_flushes(&mut manifest, output)?;
     Ok((draft.finish(&manifest)?, manifest))
 }
 
@@ -227,6 +228,7 @@ impl<'a> Transfers<'a> {
         let mut group = group.clone();
         let mut members = VecDeque::from(members.to_vec());
         let mut is_refreshed = false;
+        let mut postponed = BTreeSet::new();
         while let Some(address) = members.pop_front() {
             let turn = self.hosts[&address.ip].lock().await;
             let slot = self.slots.acquire().await?;
@@ -248,8 +250,13 @@ impl<'a> Transfers<'a> {
                     continue;
                 }
             };
+            if !source.suits_primary && postponed.insert(address) {
+                // Try the other replicas first. The primary is last.
+                members.insert(members.len().saturating_sub(1), address);
+                continue;
+            }
             let (name, file) = self.draft.create_file(&group.name)?;
-            let saved = transfer::save(source, name, &file, &self.received_bytes).await;
+            let saved = transfer::save(source, self.tls, name, &file, &self.received_bytes).await;
             let saved = saved.with_context(|| format!("the transfer from {address}"))?;
             drop((turn, slot));
             let synced = tokio::task::spawn_blocking(move || file.sync_all()).await?;

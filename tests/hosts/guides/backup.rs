@@ -85,9 +85,9 @@ impl Commands {
         page.take("cfgserver status orders");
         let resume = page.take("cfgserver group resume orders");
         let show_ring = page.take("cfgserver call CFG POOL sigma");
+        let count_flushes = page.take("grep ");
         page.take(&pause);
-        let stop = page.take("systemctl stop ");
-        let count_flushes = page.take("cp -a ");
+        let stop = [page.take("systemctl stop "), page.take("cp -a ")].join("\n");
         let cut_flush = page.take("perl ");
         page.end();
         Self {
@@ -146,7 +146,7 @@ impl Commands {
         node.types(&self.pause);
         type_lines(
             &orders.hosts[0],
-            &[&self.stop, &self.count_flushes, &self.cut_flush, &self.cut_flush].map(|lines| lines.trim()).join("\n"),
+            &[&self.count_flushes, &self.stop, &self.cut_flush, &self.cut_flush].map(|lines| lines.trim()).join("\n"),
         );
         self.start_and_resume(node, orders, 1_310);
     }

@@ -279,6 +279,19 @@ fn keep_deletes_only_whole_snapshots_of_its_name_and_never_the_last_before_a_flu
 }
 
 #[test]
+fn the_last_snapshot_before_a_flush_stays_although_other_keys_have_filled_the_group() {
+    let Some(scene) = Scene::open() else { return };
+    let group = scene.group("g", 0);
+    let (good, _) = scene.save("g", &["--keep", "1"]);
+    group.members[0].call(&["FLUSHALL"]);
+    group.members[0].call(&["MSET", "other", "1", "keys", "2"]);
+    scene.save("g", &["--keep", "1"]);
+    let (last, warnings) = scene.save("g", &["--keep", "1"]);
+    assert!(warnings.contains("is not deleted: g may have had a FLUSHALL after it"), "{warnings}");
+    assert_eq!(scene.entries(), [folder(&good), folder(&last)]);
+}
+
+#[test]
 fn an_interrupted_snapshot_leaves_only_the_earlier_ones() {
     let Some(scene) = Scene::open() else { return };
     let mut group = scene.group("g", 1);

@@ -101,7 +101,7 @@ fn answer(state: &State, wall: Timestamp, asked: &HistoryQuery) -> Reply {
     let records = state.history().before(asked.before);
     let records = records.take_while(|(revision, record)| *revision > asked.after && record.at >= asked.since);
     let records = records.filter(|(_, record)| (asked.since..=asked.until).contains(&record.dated()));
-    let subject = asked.object.as_deref().map(Subject::new);
+    let subject = asked.object.as_deref().map(|name| Subject::new(name, state));
     let found = records.filter_map(|(revision, record)| match &subject {
         Some(subject) => Some((revision, Arc::new(subject.part_of(record)?))),
         None => Some((revision, record.clone())),

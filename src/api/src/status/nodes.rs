@@ -49,13 +49,16 @@ fn down(sources: &StatusInput<'_>, nodes: &[NodeRow]) -> Option<Finding> {
         Some(spare) => format!("the cluster can lose {spare} more"),
     };
     let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
+    // Replacing a node is a change, which needs a majority.
+    let or_replace =
+        |id: &str| if up > voters.len() / 2 { format!(", or: cfgserver node replace {id}") } else { String::new() };
     let text = match down.as_slice() {
         [node] => {
             let silent = node.contact_ms.map(|ms| format!("unreachable for {}", format_duration(ms)));
             let silent = silent.unwrap_or_else(|| "has not been reached since this node started".to_owned());
-            format!("{} {silent}; {spare}. Start it, or: cfgserver node replace {}", node.address, node.id)
+            format!("{} {silent}; {spare}. Start it{}", node.address, or_replace(&node.id.to_string()))
         }
-        _ => format!("are down; {spare}. Start them, or: cfgserver node replace ID"),
+        _ => format!("are down; {spare}. Start them{}", or_replace("ID")),
     };
     finding(Kind::NodeDown, down.iter().map(|node| node.id), text)
 }

@@ -36,6 +36,28 @@ pub(super) struct SavedGroup {
     pub(super) bytes: u64,
     /// The verified checksum in hexadecimal; `None` if the source writes none.
     pub(super) crc64: Option<String>,
+    /// The group's primary runs an older release, which cannot load the file.
+    pub(super) is_too_new: bool,
+    pub(super) flushes: FlushCount,
+}
+
+/// Shows whether a group was flushed between two snapshots.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct FlushCount {
+    /// The primary's process.
+    pub(super) run_id: String,
+    /// The `FLUSHALL` commands in its statistics, right after the fork.
+    pub(super) calls: u64,
+    /// Higher than in the previous snapshot if the group may have been flushed since.
+    pub(super) generation: u64,
+}
+
+impl FlushCount {
+    pub(super) fn continue_from(&mut self, previous: &Self) {
+        let is_unchanged = self.run_id == previous.run_id && self.calls == previous.calls;
+        self.generation = previous.generation + u64::from(self.calls > 0 && !is_unchanged);
+    }
 }
 
 /// How a pool placed its keys in the groups.
@@ -65,7 +87,10 @@ impl Manifest {
                 ring.pool
             )
         });
-        unchecked.chain(foreign).collect()
+        let too_new = self.groups.iter().filter(|group| group.is_too_new).map(|group| {
+            format!("{} is from {}, and the older release of the primary cannot load it", group.file, group.release)
+        });
+        unchecked.chain(too_new).chain(foreign).collect()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Decides which older snapshots `--keep` deletes.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::num::NonZeroUsize;
 
 use cfgserver_model::GroupName;
 use cfgserver_model::text::{count, data_size};
 
-use super::folder::StoredSnapshot;
+use super::folder::{OutputFolder, StoredSnapshot};
 use super::manifest::Manifest;
 
 /// The snapshots beyond the number to keep.
@@ -17,30 +18,49 @@ pub(super) struct Surplus {
     pub(super) spared: Vec<(StoredSnapshot, String)>,
 }
 
+/// Records in a new snapshot which of its groups may have been flushed since their previous one.
+pub(super) fn note_flushes(new: &mut Manifest, output: &OutputFolder) -> io::Result<()> {
+    let older = output.snapshots_like(new)?;
+    for saved in &mut new.groups {
+        let files = older.iter().flat_map(|snapshot| &snapshot.manifest.groups);
+        let files = files.filter(|file| file.group == saved.group);
+        if let Some(previous) = files.max_by_key(|file| (file.flushes.generation, &file.time)) {
+            saved.flushes.continue_from(&previous.flushes);
+        }
+    }
+    Ok(())
+}
+
 /// Returns what is beyond `keep`. The `new` snapshot always stays, even if the clock was set back.
 ///
-/// A snapshot is spared if all newer ones that stay have less than half of the keys or the bytes of one of its groups. Otherwise a timer
-/// would replace the last good copy with those from after a `FLUSHALL`. Keys alone would not show that: an application recreates its few
-/// big keys within seconds. Each spared snapshot doubles the data that the next one needs, so they do not pile up.
+/// A timer must not replace the last good copy with those from after an accident. So the last snapshot before each `FLUSHALL` is spared.
+/// Other accidents leave no trace in Redis's statistics, so a snapshot is also spared if all newer ones that stay have less than half of
+/// the keys or the bytes of one of its groups. Each of those doubles the data that the next one needs, so they do not pile up.
 pub(super) fn surplus(new: &Manifest, mut older: Vec<StoredSnapshot>, keep: NonZeroUsize) -> Surplus {
     older.sort_by(|one, other| other.manifest.time.cmp(&one.manifest.time));
-    let mut largest: BTreeMap<GroupName, DataSize> = new
+    let mut newer_copies: BTreeMap<GroupName, NewerCopies> = new
         .groups
         .iter()
-        .map(|saved| (saved.group.clone(), DataSize { keys: saved.keys, bytes: saved.bytes }))
+        .map(|saved| {
+            (
+                saved.group.clone(),
+                NewerCopies { keys: saved.keys, bytes: saved.bytes, generation: saved.flushes.generation },
+            )
+        })
         .collect();
     let mut surplus = Surplus::default();
     for (newer, snapshot) in (1..).zip(older) {
         let is_beyond = newer >= keep.get();
-        let reason = reason_to_spare(&snapshot.manifest, &largest);
+        let reason = reason_to_spare(&snapshot.manifest, &newer_copies);
         if is_beyond && reason.is_none() {
             surplus.expired.push(snapshot);
             continue;
         }
         for saved in &snapshot.manifest.groups {
-            if let Some(most) = largest.get_mut(&saved.group) {
+            if let Some(most) = newer_copies.get_mut(&saved.group) {
                 most.keys = most.keys.max(saved.keys);
                 most.bytes = most.bytes.max(saved.bytes);
+                most.generation = most.generation.min(saved.flushes.generation);
             }
         }
         if is_beyond && let Some(reason) = reason {
@@ -50,18 +70,22 @@ pub(super) fn surplus(new: &Manifest, mut older: Vec<StoredSnapshot>, keep: NonZ
     surplus
 }
 
-struct DataSize {
+/// The most keys and bytes of a group in the newer snapshots that stay, and their lowest generation.
+struct NewerCopies {
     keys: u64,
     bytes: u64,
+    generation: u64,
 }
 
-fn reason_to_spare(manifest: &Manifest, largest: &BTreeMap<GroupName, DataSize>) -> Option<String> {
+fn reason_to_spare(manifest: &Manifest, newer_copies: &BTreeMap<GroupName, NewerCopies>) -> Option<String> {
     manifest.groups.iter().find_map(|saved| {
-        let newer = largest.get(&saved.group)?;
+        let newer = newer_copies.get(&saved.group)?;
         let (own, most) = if newer.keys * 2 < saved.keys {
             (count(saved.keys, "key"), newer.keys.to_string())
         } else if newer.bytes * 2 < saved.bytes {
             (data_size(saved.bytes), data_size(newer.bytes))
+        } else if saved.flushes.generation < newer.generation {
+            return Some(format!("{} may have had a FLUSHALL after it", saved.group));
         } else {
             return None;
         };
@@ -87,6 +111,8 @@ mod tests {
             keys: *keys,
             bytes: 0,
             crc64: None,
+            is_too_new: false,
+            flushes: Default::default(),
         };
         Manifest {
             name: "p".to_owned(),

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use cfgserver_client::ask::{FLEET_TIMEOUT, strip_error_code};
+use cfgserver_client::ask::{FLEET_TIMEOUT, NodeClient, strip_error_code};
 use cfgserver_client::login::ClusterClient;
 use cfgserver_model::pools::Pool;
 use cfgserver_model::resp::Reply;
@@ -13,6 +14,10 @@ use cfgserver_state::State;
 use cfgserver_state::backup::Backup;
 
 use super::manifest::{SavedGroup, SavedRing};
+use crate::current_node::current_node;
+
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What a name means in the nodes' state at one moment.
 pub(super) struct Scope {
@@ -26,7 +31,7 @@ pub(super) struct Scope {
 impl Scope {
     /// Reads the state as a backup, so that the right to see the groups' passwords is decided in one place.
     pub(super) async fn read(nodes: &ClusterClient, name: &str) -> anyhow::Result<Self> {
-        let reply = nodes.query_with_timeout(FLEET_TIMEOUT, &["CFG", "BACKUP"]).await?;
+        let reply = await_current_node(nodes).await?.query(&["CFG", "BACKUP"], FLEET_TIMEOUT).await?;
         let Reply::Bulk(file) = reply.map_err(|refusal| anyhow!("{}", strip_error_code(&refusal)))? else {
             bail!("unexpected reply from the node");
         };
@@ -98,6 +103,19 @@ impl Scope {
         };
         self.pools.iter().map(ring).collect()
     }
+}
+
+/// Connects to a node that knows the present primaries, and waits for an election if necessary.
+async fn await_current_node(nodes: &ClusterClient) -> anyhow::Result<NodeClient> {
+    for _ in 0..ELECTION_WAIT.as_millis() / POLL_INTERVAL.as_millis() {
+        if let Some(node) = current_node(nodes).await? {
+            return Ok(node);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    bail!(
+        "no node that was asked is in contact with a leader, so its primaries may have been replaced: see cfgserver status"
+    )
 }
 
 /// Whether a split or a merge keeps copies of keys in a group that does not serve them.

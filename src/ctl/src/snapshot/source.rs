@@ -9,10 +9,11 @@ use cfgserver_client::replies::printable;
 use cfgserver_failover::planner::{FleetLookup as _, in_sync};
 use cfgserver_io::tls::Tls;
 use cfgserver_model::replies::parse_info;
-use cfgserver_model::resp::Reply;
+use cfgserver_model::resp::{Reply, info_fields};
 use cfgserver_model::{Address, Group, InstanceInfo, Role, has_dropped_keys};
 use cfgserver_redis::{InstanceTarget, Link, request};
 
+use super::manifest::FlushCount;
 use super::scope::Scope;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,7 +24,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the members of each group in the order in which they are tried. Replicas in the primary's region come first, to spare the
-/// link between regions. They are spread over the hosts, so that few groups wait for each other. The primary is last.
+/// link between regions. They are spread over the hosts, so that few groups wait for each other. A drained host may reboot at any time, so
+/// its replicas come later. The primary is last.
 pub(super) fn preferences(scope: &Scope) -> Vec<Vec<Address>> {
     let mut groups_on: BTreeMap<IpAddr, usize> = BTreeMap::new();
     let mut all = Vec::new();
@@ -31,7 +33,12 @@ pub(super) fn preferences(scope: &Scope) -> Vec<Vec<Address>> {
         let mut members: Vec<Address> = group.members.keys().copied().collect();
         members.sort_by_key(|member| {
             let is_remote = scope.state.region(*member) != scope.state.region(group.primary);
-            (*member == group.primary, is_remote, groups_on.get(&member.ip).copied())
+            (
+                *member == group.primary,
+                scope.state.is_on_drained_host(group, *member),
+                is_remote,
+                groups_on.get(&member.ip).copied(),
+            )
         });
         if let Some(first) = members.first() {
             *groups_on.entry(first.ip).or_default() += 1;
@@ -47,6 +54,8 @@ pub(super) struct Source<'a> {
     pub(super) target: InstanceTarget,
     /// Its INFO when it was checked.
     pub(super) info: InstanceInfo,
+    /// The primary's release can load a file of this instance. During an upgrade, it cannot load one of a newer replica.
+    pub(super) suits_primary: bool,
 }
 
 impl<'a> Source<'a> {
@@ -55,7 +64,7 @@ impl<'a> Source<'a> {
         let target = InstanceTarget::new(address, &group.config).with_tls(tls);
         let primary = primary_info(group, tls).await?;
         if address == group.primary {
-            return Ok(Self { group, target, info: primary });
+            return Ok(Self { group, target, info: primary, suits_primary: true });
         }
         let record = group.members.get(&address).context("it has left the group")?;
         ensure!(record.quarantine.is_none(), "it is quarantined");
@@ -65,11 +74,25 @@ impl<'a> Source<'a> {
             info.ok().with_context(|| format!("it has not caught up within {} s", CATCH_UP_TIMEOUT.as_secs()))??;
         // The comparison needs the primary's keys at the same or a later offset.
         ensure!(!has_dropped_keys(&info, &primary_info(group, tls).await?), "it has fewer keys than the primary");
-        Ok(Self { group, target, info })
+        let suits_primary = primary.release.can_load_data_of(&info.release);
+        Ok(Self { group, target, info, suits_primary })
     }
 
     pub(super) fn is_primary(&self) -> bool {
         self.target.address == self.group.primary
+    }
+
+    /// Returns how many `FLUSHALL` commands the group's primary has run.
+    pub(super) async fn count_flushes(&self, tls: &Tls) -> anyhow::Result<FlushCount> {
+        let mut link = connect(&InstanceTarget::new(self.group.primary, &self.group.config).with_tls(tls)).await?;
+        let run_id = read_info(&mut link).await?.run_id;
+        let Some(Reply::Bulk(statistics)) = link.call(&[request(["INFO", "commandstats"])], REPLY_TIMEOUT).await?.pop()
+        else {
+            bail!("unexpected reply to INFO commandstats");
+        };
+        let line = info_fields(&statistics).find(|(name, _)| *name == "cmdstat_flushall");
+        let calls = line.and_then(|(_, line)| line.strip_prefix("calls=")?.split(',').next()?.parse().ok());
+        Ok(FlushCount { run_id: run_id.to_string(), calls: calls.unwrap_or(0), generation: 0 })
     }
 
     /// Returns the instance's INFO, or fails if it no longer has the group's current data.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cfgserver_io::clock::Clock;
 use cfgserver_io::files::DiskSpace;
+use cfgserver_io::tls::Tls;
 use cfgserver_model::DISK_RESERVE_BYTES;
 use cfgserver_model::text::data_size;
 use cfgserver_redis::{FullSyncLink, RdbFraming};
@@ -27,6 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Writes the source's RDB to `file`, which is called `name`, and adds its size to `received_bytes` as it arrives.
 pub(super) async fn save(
     source: Source<'_>,
+    tls: &Tls,
     name: String,
     file: &File,
     received_bytes: &Cell<u64>,
@@ -42,6 +44,8 @@ pub(super) async fn save(
         link.offset >= source.info.data_offset(),
         "the instance was resynced, or is still saving an earlier snapshot for a replica"
     );
+
+    let flushes = source.count_flushes(tls).await?;
 
     let framing = loop {
         if let Some(framing) = in_time(link.read_header()).await? {
@@ -70,6 +74,8 @@ pub(super) async fn save(
         keys: info.keys,
         bytes: checker.bytes(),
         crc64: checksum.map(|checksum| format!("{checksum:016x}")),
+        is_too_new: !source.suits_primary,
+        flushes,
     })
 }
 

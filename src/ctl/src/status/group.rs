@@ -34,9 +34,11 @@ pub fn show_group(status: &GroupStatus, explained: &[String], detail: PlanDetail
     }
     text.push('\n');
     text.push_str(&findings(status, verdict.as_ref(), detail));
+    // The brief table leaves room for the reasons of instances.
+    let has_reasons = status.instances.iter().any(|row| row.state != InstanceState::Up || !row.unfit.is_empty());
     let may_lack_memory =
         !status.refuses_writes.is_empty() || status.problems.iter().any(|problem| problem.kind == Kind::NearlyFull);
-    let has_details = detail == PlanDetail::Full || verdict.is_none() || may_lack_memory;
+    let has_details = detail == PlanDetail::Full || verdict.is_none() || may_lack_memory || !has_reasons;
     text.push_str(&if has_details { instances(&status.instances) } else { instances_in_brief(status) });
     if detail != PlanDetail::Full {
         text.push_str(&failover_in_brief(status, explained));

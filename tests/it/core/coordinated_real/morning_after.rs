@@ -97,6 +97,13 @@ fn the_history_explains_a_drain_and_a_crash_after_the_leader_has_gone() {
     assert_eq!(fleet.run(&["history", "--since", "last night"]).0, 64);
     assert_eq!(fleet.run(&["history", "--since", "12"]).0, 64);
     assert_eq!(fleet.run(&["history", "--since", "1h", "--until", "2h"]).0, 1);
+
+    fleet.cluster.nodes[(leader + 1) % 3].kill();
+    wait_until("the history warns that it may be incomplete", FAILOVER, || {
+        fleet.must(&["history"]).contains("may be missing")
+    });
+    let (code, text) = fleet.run(&["snapshot", "orders", "--output", lab.folder().join("stale").to_str().unwrap()]);
+    assert!(code == 1 && text.contains("in contact with a leader"), "{text}");
 }
 
 /// Returns the commands of the section "Upgrade Redis".
@@ -130,6 +137,9 @@ fn redis_is_upgraded_host_by_host_as_the_manual_says() {
         fleet.wait_ok();
         let hosts = typed(&fleet, status, host);
         assert_eq!(hosts.lines().filter(|row| row.contains("  8.")).count(), number + 1, "{hosts}");
+        // Only with the second host has the primary no replica of its own release.
+        let saved = fleet.must(&["snapshot", "orders", "--output", lab.folder().join("saved").to_str().unwrap()]);
+        assert_eq!(saved.contains("the primary cannot load it"), number == 1, "{saved}");
     }
     typed(&fleet, &format!("{balance} --yes"), "");
     for redis in &fleet.group.members {

@@ -149,7 +149,8 @@ fn the_page_knows_the_words_of_the_command_line() {
     console.browser.wait_for(HEALTHY);
     let known: BTreeSet<String> =
         with_module(&console.browser, "commands.js", "module.CONNECTING").into_iter().collect();
-    assert_eq!(known, connecting_commands(&[]));
+    // The overview lists `call` among the services, which have options of their own.
+    assert_eq!(known, &connecting_commands(&[]) | &connecting_commands(&["call"]));
     let views = with_module(&console.browser, "commands.js", "module.VIEWS").join(", ");
     let (_, text) = console.node().run(&["status", "qqqqqqqqqqqq"]);
     assert!(text.trim_end().ends_with(&format!("available views: {views}")), "{text}");

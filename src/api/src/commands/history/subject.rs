@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cfgserver_model::Address;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::closest;
+use cfgserver_model::{Address, GroupName};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, State};
 
@@ -15,6 +15,8 @@ pub(super) struct Subject<'a> {
     name: &'a str,
     /// Set if the name is an address.
     place: Option<Place>,
+    /// The groups of the pool that has the name.
+    groups: BTreeSet<&'a GroupName>,
 }
 
 /// A host, or with a port one of its instances.
@@ -47,8 +49,9 @@ impl Place {
 }
 
 impl<'a> Subject<'a> {
-    pub(super) fn new(name: &'a str) -> Self {
-        Self { name, place: Place::parse(name) }
+    pub(super) fn new(name: &'a str, state: &'a State) -> Self {
+        let servers = state.pool(name).into_iter().flat_map(|pool| &pool.config.servers);
+        Self { name, place: Place::parse(name), groups: servers.map(|server| &server.group).collect() }
     }
 
     /// Returns the part of a record that is about this subject.
@@ -57,7 +60,7 @@ impl<'a> Subject<'a> {
             HistoryEvent::Switched(switched) => {
                 let mut instances = switched.to.into_iter().chain([switched.from]);
                 let is_there = self.place.is_some_and(|place| instances.any(|address| place.has(address)));
-                if switched.group.as_str() != self.name && !is_there {
+                if switched.group.as_str() != self.name && !self.groups.contains(&switched.group) && !is_there {
                     return None;
                 }
                 record.what.clone()

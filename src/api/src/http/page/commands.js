@@ -22,7 +22,7 @@ export const CONNECTING = [
   ...subcommands('replica', 'add forget remove'),
   ...subcommands('user', 'add disable enable list password protect-local remove'),
   ...'apply backup balance call drain export failover forget-proxy history import joined lost maintenance plan'.split(' '),
-  ...'merge redis-config region snapshot split status switchover undrain'.split(' '),
+  ...'merge redis-config region release snapshot split status switchover undrain'.split(' '),
 ];
 const MENTION = new RegExp(`\\bcfgserver (?:${CONNECTING.join('|')})(?![\\w-])`, 'g');
 

@@ -40,7 +40,7 @@ export function numbers(answer) {
   if (!load) return missing(answer);
   const minutes = load.hour.clients.length;
   const one = (name, text, values, shown) => {
-    const range = minutes > 0 ? `${shown(Math.min(...values))} to ${shown(Math.max(...values))} in ${minutes} min` : null;
+    const range = minutes > 0 ? `minute means: ${shown(Math.min(...values))} to ${shown(Math.max(...values))} in ${minutes} min` : null;
     return h(
       'div',
       { title: range },
