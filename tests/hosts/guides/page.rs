@@ -15,9 +15,15 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn open(name: &'static str) -> Self {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name);
-        let text = fs::read_to_string(path).unwrap();
-        Self { name, left: snippets(&text) }
+        Self { name, left: snippets(&read(name)) }
+    }
+
+    /// The part of a page from the heading `first` up to the heading `next`, or else to the end. Headings include their `#`.
+    pub(crate) fn between(name: &'static str, first: &str, next: Option<&str>) -> Self {
+        let text = format!("\n{}", read(name));
+        let find =
+            |heading: &str| text.find(&format!("\n{heading}\n")).unwrap_or_else(|| panic!("{name} lacks {heading}"));
+        Self { name, left: snippets(&text[find(first)..next.map_or(text.len(), find)]) }
     }
 
     /// The next one, which begins so: another order, or a command between them, is a change that the test has to follow.
@@ -45,6 +51,10 @@ impl Page {
     pub(crate) fn end(self) {
         assert!(self.left.is_empty(), "{}: nobody has typed {:?}", self.name, self.left);
     }
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name)).unwrap()
 }
 
 /// Each line of an indented block of commands, each other indented block as a whole, and each whole command within a sentence.
