@@ -21,6 +21,7 @@ Examples:
   cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more with cfgserver node add
 
 A backup has no Redis keys. To save those: cfgserver snapshot
+If a node has survived with its data, cfgserver recover loses less than a restore.
 
 To generate a key: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
 

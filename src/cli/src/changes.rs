@@ -26,6 +26,8 @@ Examples:
   cfgserver maintenance resume orders-17  # retry a blocked group
   cfgserver maintenance cancel orders-17  # keep the group's current instances
 
+To disable the automatic failover of a group instead: cfgserver group pause
+
 Exit codes: 0 nothing pending, 2 operations pending, 1 refused or failed, 64 invalid command line.";
 
 #[derive(Debug, Args)]
@@ -147,7 +149,7 @@ pub(super) struct ApplyArgs {
     #[command(flatten)]
     own: ApplyOptions,
     /// Dry run: only show the plan, like cfgserver plan
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     check: bool,
 }
 
@@ -164,7 +166,7 @@ pub(super) const REGION_HELP: &str = "\
 A region is a data centre: a named set of zones in the fleet file. One region has a group's primary, and the others have replicas.
 
   cfgserver region                                # show each region's replication lag and what it could take over
-  cfgserver region switch nj --check              # dry run: show what would move, and any blockers
+  cfgserver region switch nj --dry-run            # dry run: show what would move, and any blockers
   cfgserver region switch nj --pool sigma --yes   # a region switchover loses no writes
   cfgserver region home                           # move each pool back to its home region, if the fleet file sets one
   cfgserver region takeover nj                    # after losing a region: show the data loss and ask for confirmation

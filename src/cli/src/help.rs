@@ -79,7 +79,9 @@ pub(super) fn program() -> Command {
     let commands = overview(&program);
     let template =
         format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{commands}Options:\n{{options}}{{after-help}}");
-    program = program.help_template(template);
+    // A width of 0 turns wrapping off, so that each option is one line for grep.
+    let width = console::Term::stdout().size_checked().map_or(0, |(_, columns)| usize::from(columns));
+    program = program.help_template(template).term_width(width);
     program
 }
 

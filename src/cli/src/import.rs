@@ -120,7 +120,7 @@ pub(super) struct ImportArgs {
     #[arg(long)]
     apply: bool,
     /// Dry run: only print the plan, even with --apply
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     check: bool,
     /// Manage groups even if Sentinels still monitor them; both then perform failovers, and may promote different replicas
     #[arg(long)]

@@ -23,7 +23,7 @@ The cluster is protected, saves lost writes and has maintenance enabled, like ev
 Examples:
   cfgserver init --peers 10.0.0.1,10.0.0.2,10.0.0.3
   cfgserver init --peers 10.0.0.1:26380,10.0.0.2:26380,10.0.0.3:26380 --sentinel-port 26379   # beside Sentinels
-  cfgserver init --peers 127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381   # a trial on this machine
+  cfgserver init --peers 127.0.0.1:26401,127.0.0.1:26402,127.0.0.1:26403   # a trial on this machine
 
 Exit codes: 0 written, 1 refused or failed, 64 invalid command line.";
 

@@ -384,12 +384,13 @@ mod tests {
     }
 
     #[test]
-    fn every_check_is_also_a_dry_run_and_every_yes_has_a_short_form() {
+    fn help_teaches_dry_run_instead_of_check_and_every_yes_has_a_short_form() {
         fn visit(command: &clap::Command, found: &mut Vec<String>) {
             for option in command.get_arguments() {
                 let name = command.get_name();
                 match option.get_long() {
-                    Some("check") => assert_eq!(option.get_visible_aliases(), Some(vec!["dry-run"]), "{name}"),
+                    Some("check") => panic!("{name} teaches --check"),
+                    Some("dry-run") => {}
                     Some("yes") => assert_eq!(option.get_short(), Some('y'), "{name}"),
                     Some("node") => assert!(option.get_visible_aliases().unwrap().contains(&"host"), "{name}"),
                     _ => continue,
@@ -400,7 +401,7 @@ mod tests {
         }
         let mut found = Vec::new();
         visit(&<CommandLine as clap::CommandFactory>::command(), &mut found);
-        for expected in ["apply --check", "import --check", "drain --yes", "status --node"] {
+        for expected in ["apply --dry-run", "import --dry-run", "drain --yes", "status --node"] {
             assert!(found.iter().any(|one| one == expected), "{expected}");
         }
     }

@@ -15,11 +15,11 @@ pub(super) enum GroupVerb {
     Remove(Box<MutationArgs<group::RemoveOptions>>),
     /// List the groups
     List(Box<QueryArgs<group::ListOptions>>),
-    /// Show a group's instances, health and settings
+    /// Show a group's settings, and what cfgserver status GROUP shows
     Show(Box<QueryArgs<group::ShowOptions>>),
     /// Change a group's settings
     Set(Box<MutationArgs<group::SetOptions>>),
-    /// Disable a group's automatic failover
+    /// Disable a group's automatic failover. To pause drains and migrations instead: cfgserver maintenance pause
     Pause(Box<MutationArgs<group::PauseOptions>>),
     /// Enable a group's automatic failover again
     Resume(Box<MutationArgs<group::ResumeOptions>>),
@@ -69,7 +69,7 @@ pub(super) enum UserVerb {
     Add(Box<MutationArgs<user::AddOptions>>),
     /// Delete a user, and close its connections
     Remove(Box<MutationArgs<user::RemoveOptions>>),
-    /// Replace a user's password
+    /// Replace a user's password. If nobody can log in any more: cfgserver reset-password
     Password(Box<MutationArgs<user::PasswordOptions>>),
     /// Refuse new logins of a user; with default, of all clients that do not log in
     Disable(Box<MutationArgs<user::RemoveOptions>>),

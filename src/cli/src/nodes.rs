@@ -20,22 +20,23 @@ use crate::{CommandLine, EnvVars, Invocation, UsageError};
 pub(super) const NODES: &str = "CFGSERVER_NODES";
 /// Name of the command-line option that corresponds to `CFGSERVER_NODES`.
 const NODE: &str = "node";
+const CONNECTION: &str = "Connection options";
 
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {
     /// Cluster nodes; the first one to respond is used. Without it, those of ~/.config/cfgserver/client.toml, or this host's node
     /// [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host")]
+    #[arg(help_heading = CONNECTION, long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host")]
     pub(super) node: Vec<HostPort>,
     /// Port of the nodes, replacing any in their addresses
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(help_heading = CONNECTION, long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: Option<u16>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
-    #[arg(long, value_name = "NAME")]
+    #[arg(help_heading = CONNECTION, long, value_name = "NAME")]
     pub(super) node_user: Option<String>,
     /// File containing the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in
     /// CFGSERVER_NODES_PASSWORD]
-    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = CONNECTION, long, value_name = "FILE")]
     pub(super) node_password_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
@@ -257,19 +258,19 @@ fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, b
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct TlsArgs {
     /// Use TLS to connect to the nodes
-    #[arg(long)]
+    #[arg(help_heading = CONNECTION, long)]
     tls: bool,
     /// Trusted CA certificates
-    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = CONNECTION, long, value_name = "FILE")]
     tls_ca_cert_file: Option<PathBuf>,
     /// Client certificate, for nodes that require one
-    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = CONNECTION, long, value_name = "FILE")]
     tls_cert_file: Option<PathBuf>,
     /// Private key for --tls-cert-file
-    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = CONNECTION, long, value_name = "FILE")]
     tls_key_file: Option<PathBuf>,
     /// Name required in the nodes' certificates [default: any]
-    #[arg(long, value_name = "NAME")]
+    #[arg(help_heading = CONNECTION, long, value_name = "NAME")]
     tls_name: Option<String>,
 }
 

@@ -15,7 +15,7 @@ use super::run::print;
 use super::{Invocation, UsageError};
 
 pub(super) const HELP: &str = r#"This command needs access to the data directory of a running node: run it as the node's user or as root.
-The new password applies to all nodes immediately.
+The new password applies to all nodes immediately. If you can still log in, use cfgserver user password instead.
 
   cfgserver reset-password --data-dir /var/lib/cfgserver --user admin          # generate a password and print it once
   cfgserver reset-password --data-dir /var/lib/cfgserver --user operator --password-file new.secret

@@ -36,7 +36,7 @@ Examples:
   cfgserver status one-place   # groups whose instances are all on one host or in one zone
   cfgserver status proxies     # every proxy, and whether it is up to date
   cfgserver status unused      # instances that no longer belong to any group
-  cfgserver status nodes       # every node; likewise groups, zones and regions
+  cfgserver status zones       # every zone; likewise regions
   cfgserver status orders-17   # details of a group or Redis Cluster
   cfgserver status 10.1.0.7    # details of a pool, host, zone, region, instance or proxy
 

@@ -1,6 +1,6 @@
 //! Decides whether a primary may have been replaced on the other side of a network partition, and so must not acknowledge writes.
 //!
-//! Nodes and `cfgserver run` both ask [`PartitionWatch`]. `docs/internals/partitions.md` has the rules and their reasons.
+//! Nodes and `cfgserver run` both ask [`PartitionWatch`]. `docs/internals/failover-policy.md` has the rules and their reasons.
 
 mod presence;
 #[cfg(test)]

@@ -40,11 +40,10 @@ mod tests {
     /// Operators read there from which versions they can upgrade, and until when they can go back.
     #[test]
     fn the_manual_describes_the_upgrade_to_this_version() {
-        let manual = include_str!("../../../docs/operations/upgrading.md");
+        let manual = include_str!("../../../docs/operations/membership.md");
         let (_, releases) = manual.split_once("\n## Releases\n").unwrap_or_default();
-        let row = format!("| {} |", Release::CURRENT);
-        let first = releases.lines().find(|line| line.starts_with("| ") && line.contains('.'));
-        assert!(first.is_some_and(|first| first.starts_with(&row)), "{first:?}");
+        let sentence = format!("The current release is {}.", Release::CURRENT);
+        assert!(releases.trim_start().starts_with(&sentence), "{releases}");
         assert_eq!(Release::CURRENT.to_string(), env!("CARGO_PKG_VERSION"));
     }
 }

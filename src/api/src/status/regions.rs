@@ -203,7 +203,7 @@ impl<'a> RegionScan<'a> {
                 _ => format!(
                     "has no healthy replica of {} and could not take them over: cfgserver region switch {}",
                     count(groups.len() as u64, "group"),
-                    shell::operand_with(region, "--check")
+                    shell::operand_with(region, "--dry-run")
                 ),
             },
             _ => "have no healthy replica of some groups and could not take them over: cfgserver region".to_owned(),

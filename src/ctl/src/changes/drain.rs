@@ -24,7 +24,7 @@ const PARTIAL_DRAIN_TIMEOUT_MS: DurationMs = 5_000;
 /// How long `undrain --wait` waits for an instance that makes no progress. Long, because it may be
 /// loading a large snapshot.
 const UNDRAIN_TIMEOUT_MS: DurationMs = 15 * 60_000;
-/// Placeholder drain duration for `--check` without `--for`. It has no bearing on whether the hosts
+/// Placeholder drain duration for `--dry-run` without `--for`. It has no bearing on whether the hosts
 /// can be rebooted.
 const CHECK_DURATION_MS: DurationMs = 3_600_000;
 

@@ -38,7 +38,7 @@ pub const FAILOVER_HELP: &str = "\
 Promotes a replica to be the group's new primary. If the current primary is healthy, this is a switchover and no writes are lost.
 Otherwise the command shows what may be lost and asks for confirmation.
 
-  cfgserver failover orders-1 --check
+  cfgserver failover orders-1 --dry-run
   cfgserver failover orders-1
   cfgserver failover orders-1 --to 10.0.0.7:6379
 
@@ -49,7 +49,7 @@ Lets the primary hand over to a replica, without losing writes. If a primary tha
 without --yes. A primary that is down is replaced as by cfgserver failover. The command asks for confirmation in that case, and after a
 warning about the replica or the proxies.
 
-  cfgserver switchover orders-1 --check
+  cfgserver switchover orders-1 --dry-run
   cfgserver switchover orders-1 --to 10.0.0.7:6379
 
 Exit codes: 0 the group has a new primary, 1 refused or failed, 64 invalid command line.";
@@ -66,7 +66,7 @@ pub struct FailoverOptions {
     #[arg(long)]
     allow_old_data: bool,
     /// Dry run: show what would happen
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     check: bool,
     /// Skip the confirmation prompt
     #[arg(short, long)]

@@ -34,7 +34,7 @@ them for locks, queues or unique IDs. See docs/multi-region/active-active.md.
   cfgserver joined                          # show the replication lag of all joined pools
   cfgserver joined carts                    # also show recent conflicts and unsettled keys
   cfgserver joined carts --flush            # delete all keys in both regions
-  cfgserver joined carts-bj --check         # before joining a pool: count unsupported commands
+  cfgserver joined carts-bj --dry-run       # before joining a pool: count unsupported commands
   cfgserver joined carts --compare          # compare all keys now
   cfgserver region switch nj --pool carts   # make nj the authoritative region
 
@@ -43,13 +43,13 @@ Exit codes: 0 both regions are in sync (or --big has copied its keys), 2 operati
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill", "flush"]).requires("name"))]
 pub struct JoinedOptions {
-    /// Name of the [joined] section or, with --check, of a pool [default: all]
+    /// Name of the [joined] section or, with --dry-run, of a pool [default: all]
     #[arg(value_name = "NAME")]
     name: Option<String>,
     /// Sample writes for a minute, and count those that joined pools do not support
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     check: bool,
-    /// With --check: how long to sample, such as 10s or 5m
+    /// With --dry-run: how long to sample, such as 10s or 5m
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration_arg, requires = "check")]
     for_ms: Option<DurationMs>,
     /// Compare all keys now, and copy those that differ

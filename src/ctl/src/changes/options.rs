@@ -58,7 +58,7 @@ pub const DRAIN_HELP: &str = "\
 A drain moves all primaries off the hosts without losing writes, and returns when the hosts can be rebooted. The primaries move back when it ends.
 For a reboot, pass --until-undrain. Any other drain ends as soon as the instances have restarted and are in sync.
 
-  cfgserver drain 10.1.0.7 --check
+  cfgserver drain 10.1.0.7 --dry-run
   cfgserver drain 10.1.0.7 --for 1h --until-undrain --reason \"kernel update\" --yes
   cfgserver undrain 10.1.0.7 --wait
 
@@ -78,7 +78,7 @@ pub struct DrainedHosts {
 #[derive(Debug, Args)]
 pub struct DrainOptions {
     /// Dry run: show blockers and impact
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     pub(super) check: bool,
     /// Keep the hosts drained until cfgserver undrain, even if their instances restart before the reboot
     #[arg(long)]
@@ -98,7 +98,7 @@ pub struct DrainOptions {
     /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(super) yes: bool,
-    /// With --check: print the plan as JSON
+    /// With --dry-run: print the plan as JSON
     #[arg(long, requires = "check")]
     pub(super) json: bool,
 }
@@ -120,7 +120,7 @@ pub const BALANCE_HELP: &str = "\
 Failovers can leave some hosts with more primaries than others. This command evens them out with as few switchovers as possible, without
 losing writes. The plan is computed once: later failovers do not change it.
 
-  cfgserver balance --check
+  cfgserver balance --dry-run
   cfgserver balance --reason \"after the outage\" --yes
 
 Exit codes: 0 balanced, 2 moves pending, 1 refused or failed, 64 invalid command line.";
@@ -128,7 +128,7 @@ Exit codes: 0 balanced, 2 moves pending, 1 refused or failed, 64 invalid command
 #[derive(Debug, Args)]
 pub struct BalanceOptions {
     /// Dry run: show which primaries would move
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     pub(super) check: bool,
     /// Cancel the remaining moves
     #[arg(long, conflicts_with = "check")]
@@ -159,7 +159,7 @@ pub struct MoveOptions {
     #[arg(long, value_name = "NAME")]
     pub(super) group: Vec<String>,
     /// Dry run: show what would move, and any blockers
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     pub(super) check: bool,
     /// Move the groups that can be moved, and skip the rest
     #[arg(long)]
@@ -181,7 +181,7 @@ pub struct TakeoverOptions {
     #[arg(long, value_name = "REGION")]
     pub(super) lost: Option<String>,
     /// Dry run: show what would be lost
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     pub(super) check: bool,
     /// Print the plan as JSON
     #[arg(long)]

@@ -34,7 +34,7 @@ Examples:
   cfgserver redis-cluster takeover carts                             # recover after losing most primaries
   cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # recover after all node addresses have changed
   cfgserver redis-cluster close carts                                # close open slots
-  cfgserver redis-cluster reshard carts --check                      # show what it would take to balance the shards
+  cfgserver redis-cluster reshard carts --dry-run                    # show what it would take to balance the shards
   cfgserver redis-cluster reshard carts --rate 20mb                  # migrate at most 20 MiB per second
   cfgserver redis-cluster abandon 10.2.0.4:7001                      # for a cache that has lost this primary and its replicas
   cfgserver redis-cluster forget 10.2.0.4:7001                       # remove a dead node that will not come back
@@ -48,7 +48,7 @@ Exit codes: 0 done, 2 operations pending, 1 refused or failed, 64 invalid comman
 #[derive(Debug, Default, Args)]
 struct ClusterOperationFlags {
     /// Dry run: show what would happen
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "check")]
     check: bool,
     /// Skip the confirmation prompt
     #[arg(short, long)]

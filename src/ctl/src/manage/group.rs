@@ -36,7 +36,7 @@ Examples:
   cfgserver group set orders down-after-milliseconds=5000
   cfgserver group set orders failover-timeout=inherit
   cfgserver group pause orders --for 2h          # no automatic failover meanwhile
-  cfgserver group show orders
+  cfgserver status orders                        # its instances and health
 
 add also checks how Redis is configured, and warns. It changes no file. Repeat it to check again.
 A group that Sentinels still monitor is only observed.

@@ -379,7 +379,7 @@ fn warnings(
     let mut lines = vec![format!(
         "Joined {name}: a lock can be held in both regions at once, and a queue can lose or duplicate an element: cfgserver joined {} \
          counts such commands.",
-        shell::operand_with(&sides[fill.map_or(0, |fill| 1 - fill)].0.name, "--check")
+        shell::operand_with(&sides[fill.map_or(0, |fill| 1 - fill)].0.name, "--dry-run")
     )];
     let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
         let which =

@@ -1,4 +1,4 @@
-//! The writes that joined pools cannot replicate correctly. `--check`, the plan of a join and `status` all use this list.
+//! The writes that joined pools cannot replicate correctly. `--dry-run`, the plan of a join and `status` all use this list.
 
 use crate::replies::successful_calls;
 
