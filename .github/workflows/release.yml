@@ -11,7 +11,7 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
-  # On Debian 12, so that the binary runs wherever glibc is 2.36 or later.
+  # On Ubuntu 22.04, so that the binary also runs there and on RHEL 9. The C++ library of Debian 12 needs glibc 2.36.
   build:
     strategy:
       matrix:
@@ -26,12 +26,21 @@ jobs:
               dist/*.deb
               dist/*.tar.gz
     runs-on: ${{ matrix.runner }}
-    container: rust:1.100-bookworm
+    container: ubuntu:22.04
     steps:
+      - name: Install Git and Rust
+        run: |
+          apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git
+          curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal --default-toolchain 1.100
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: scripts/package --output dist
+      - name: Check that the glibc of RHEL 9 is new enough
+        run: |
+          objdump --dynamic-syms target/scripts/release/cfgserver >symbols
+          if grep --extended-regexp 'GLIBC_2\.(3[5-9]|[4-9][0-9])' symbols; then exit 1; fi
       - name: Fail over with the built program
         run: scripts/quickstart --binary target/scripts/release/cfgserver
       - run: scripts/packaging/release target/scripts/release/cfgserver "${GITHUB_REF_NAME#v}" "ghcr.io/${GITHUB_REPOSITORY,,}" dist

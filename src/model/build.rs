@@ -1,0 +1,12 @@
+//! Stops a build for another system than Linux. This script has no dependencies and every crate waits for it, so it runs long before
+//! RocksDB is compiled.
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    if std::env::var("CARGO_CFG_TARGET_OS").as_deref() != Ok("linux") {
+        println!(
+            "cargo::error=cfgserver runs only on Linux. On another system, build its image: \
+             docker build --file scripts/packaging/Containerfile --tag cfgserver ."
+        );
+    }
+}
