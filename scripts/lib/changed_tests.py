@@ -44,8 +44,8 @@ AFFECTS = {
     r"tests/hosts/": {"hosts"},
     r"tests/clients/": {"clients", "regions"},
     r"(docs/|README\.md$)": {"tools", "core", "hosts"},
-    r"docs/(operations/(ansible|wait)|security/authentication)\.md": {"clients"},
-    r"docs/internals/testing\.md": {"sim"},
+    r"docs/(operations/(ansible|confirmed-writes)|security/authentication)\.md": {"clients"},
+    r"docs/internals/(testing|known-limits)\.md": {"sim"},
     **{rf"tests/it/{folder}[/.]": {folder} | users_of(folder) for folder in FOLDERS},
 }
 # Crates whose tests compare the manual with the code.

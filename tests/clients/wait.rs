@@ -1,4 +1,4 @@
-//! The functions of `docs/operations/wait.md`, taken from the page, through one crash of a primary with `confirming-replicas`.
+//! The functions of `docs/operations/confirmed-writes.md`, taken from the page, through one crash of a primary with `confirming-replicas`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::page::tested_examples;
 use crate::program::{FOLLOW, Program};
 use crate::relay::Relay;
 
-const PAGE: &str = include_str!("../../docs/operations/wait.md");
+const PAGE: &str = include_str!("../../docs/operations/confirmed-writes.md");
 const GROUP: &str = "orders";
 const REPLICAS: usize = 2;
 /// A failover with `confirming-replicas` takes this long anyway.

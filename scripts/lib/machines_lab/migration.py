@@ -74,7 +74,7 @@ def replace_sentinels(lab: Lab) -> None:
         machine.type(MIGRATING.line("systemctl disable --now redis-sentinel"))
         wait_until(f"the node on {machine.name} has Sentinel's port", lambda: has_node_on_sentinel_port(lab, machine))  # noqa: B023
     lab.first.type(ENABLE_FAILOVER)
-    lab.first.type(MIGRATING.line("cfgserver group set").replace("orders-1", "orders"))
+    lab.first.type(MIGRATING.line("cfgserver group set"))
     wait_until_healthy(lab)
 
 

@@ -38,8 +38,8 @@ pub(crate) fn follow() {
         ["cfgserver group add orders", "cfgserver switchover orders", "cfgserver status"].map(|line| page.take(line));
     assert!(typed.len() < COMMANDS_MAX, "init is one more");
     let [add, switchover, status] = typed;
-    // Redis has hosts of its own here, from which the nodes refuse changes.
-    let add = add.replace("10.0.0.1", "10.0.1.1");
+    // Redis has no password here, and hosts of its own, from which the nodes refuse changes.
+    let add = add.replace("10.0.0.1", "10.0.1.1").replace(" --auth-pass-file redis.password", "");
     is_refused(&nodes[0], "cfgserver group add local 127.0.0.1:6379", "several hosts");
     is_refused(&nodes[0], "cfgserver group add local 0.0.0.0:6379", "several hosts");
     nodes[0].types("echo sentinel monitor local 127.0.0.1 6379 2 > local.conf");

@@ -7,11 +7,11 @@ use super::{Machine, Page, start_nodes, start_nodes_by};
 /// The port of the nodes while the Sentinels run.
 const PORT: u16 = 26_380;
 const CONFIG: &str = "/etc/cfgserver/node.toml";
-const LOOKUP: &str = "redis-cli -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1";
+const LOOKUP: &str = "redis-cli -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders";
 /// A Sentinel client. It asks the three addresses in turn before each write, and prints the reply to the write, or why there was none.
 const CLIENT: &str = r#"while [ ! -e stop ]; do
   for host in 10.0.0.1 10.0.0.2 10.0.0.3; do
-    primary=$(redis-cli -h $host -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders-1 2>/dev/null | grep '^10\.') && break
+    primary=$(redis-cli -h $host -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME orders 2>/dev/null | grep '^10\.') && break
   done
   redis-cli -h "${primary:-no-primary}" INCR writes
   sleep 0.1
@@ -41,7 +41,7 @@ fn migrate(way: Way) {
     servers.iter().for_each(|server| server.starts_redis(6_379));
     servers[1].types("redis-cli REPLICAOF 10.0.1.1 6379");
     servers[1].until("redis-cli INFO replication", "master_link_status:up");
-    let groups = "sentinel monitor orders-1 10.0.1.1 6379 2\nsentinel down-after-milliseconds orders-1 1000";
+    let groups = "sentinel monitor orders 10.0.1.1 6379 2\nsentinel down-after-milliseconds orders 1000";
     for watcher in &watchers {
         write_sentinel_conf(watcher, groups);
         watcher.types("systemctl enable --now redis-sentinel");
@@ -68,9 +68,9 @@ fn migrate(way: Way) {
     assert!(plan.contains("mode observe -> manage"), "{plan}");
     person.types(&page.take("cfgserver import --mode manage --apply"));
     person.types(&page.take("cfgserver import --mode manage --waive announce-ip --apply"));
-    person.types(&page.take("cfgserver group set orders-1 down-after-milliseconds=inherit"));
-    person.until("cfgserver group show orders-1 --full | grep refused-after", "1000");
-    person.types(&(page.take("cfgserver group set orders-1 mode=manage") + " --dry-run"));
+    person.types(&page.take("cfgserver group set orders down-after-milliseconds=inherit"));
+    person.until("cfgserver group show orders --full | grep refused-after", "1000");
+    person.types(&(page.take("cfgserver group set orders mode=manage") + " --dry-run"));
     check_that_every_write_succeeded(application);
 
     servers[0].tries("redis-cli SHUTDOWN NOSAVE");
@@ -92,7 +92,7 @@ fn write_sentinel_conf(watcher: &Machine, groups: &str) {
 
 fn await_sentinels(watchers: &[Machine; 3]) {
     for watcher in watchers {
-        watcher.until("redis-cli -p 26379 SENTINEL CKQUORUM orders-1", "OK 3 usable Sentinels");
+        watcher.until("redis-cli -p 26379 SENTINEL CKQUORUM orders", "OK 3 usable Sentinels");
     }
 }
 
@@ -118,7 +118,7 @@ fn replace_sentinels(watchers: &[Machine; 3], stop: &str, check: &str) {
         watcher.until(LOOKUP, "10.0.1.1");
     }
     for port in [26_379, PORT] {
-        let listed = watchers[0].types(&format!("redis-cli -p {port} SENTINEL SENTINELS orders-1"));
+        let listed = watchers[0].types(&format!("redis-cli -p {port} SENTINEL SENTINELS orders"));
         assert_eq!(listed.matches(&format!("\nport\n{port}\n")).count(), 2, "{listed}");
     }
 }

@@ -1,4 +1,4 @@
-//! Writes with the function `set_confirmed` of `docs/operations/wait.md`. A test compares this copy with the page.
+//! Writes with the function `set_confirmed` of `docs/operations/confirmed-writes.md`. A test compares this copy with the page.
 //!
 //! Arguments: the group, the prefix of the keys, the ports of the nodes.
 
