@@ -20,7 +20,7 @@ from .recipes import NODE_FILE, ROTATING, configure_nodes, restart_node
 
 AUTHENTICATION = Page("security/authentication.md")
 CONFIRMED_WRITES = Page("operations/confirmed-writes.md")
-DISASTER_RECOVERY = Page("operations/disaster-recovery.md")
+DISASTER_RECOVERY = Page("operations/backup.md")
 FLEET_FILE = Page("reference/fleet-file.md")
 MAINTENANCE = Page("operations/maintenance.md")
 OUTSIDE = Page("start/outside.md")
@@ -61,14 +61,15 @@ def page_reboot_a_host(operator: Operator) -> None:
     lab = operator.lab
     host = primary(lab)
     asked = operator.others(host)[0]
-    asked.type(MAINTENANCE.line("cfgserver drain 10.1.0.7 --for").replace("10.1.0.7", host.address) + " --yes")
+    drain = MAINTENANCE.line('cfgserver drain 10.0.0.1 --for 1h --until-undrain --reason "kernel')
+    asked.type(drain.replace("10.0.0.1", host.address) + " --yes")
     # The upgrade of a package restarts Redis before the reboot.
     host.type("systemctl restart redis-server")
     wait_until("the instance is in sync", lambda: "master_link_status:up" in ask_redis(lab, host, "INFO replication"))
     time.sleep(10)
     expect(primary(lab) is not host, "the primary has returned before the reboot")
     host.reboot()
-    asked.type(MAINTENANCE.line("cfgserver undrain").replace("10.1.0.7", host.address))
+    asked.type(MAINTENANCE.line("cfgserver undrain").replace("10.0.0.1", host.address))
     expect(primary(lab) is host, "the primary has not returned after the drain")
 
 
@@ -79,8 +80,8 @@ def page_rolling_reboot(operator: Operator) -> None:
 def page_migrate_a_group(operator: Operator) -> None:
     lab = operator.lab
     instance = f"{operator.chance.choice(replicas(lab)).address}:6379"
-    lab.first.type(MAINTENANCE.line("cfgserver replica remove").replace("10.1.0.3:6401", instance) + " --yes")
-    lab.first.type(MAINTENANCE.line("cfgserver replica add").replace("10.1.0.21:6401", instance) + " --discard-data")
+    lab.first.type(MAINTENANCE.line("cfgserver replica remove").replace("10.0.0.3:6379", instance) + " --yes")
+    lab.first.type(MAINTENANCE.line("cfgserver replica add").replace("10.0.0.4:6379", instance) + " --discard-data")
 
 
 def page_replace_a_node(operator: Operator) -> None:
@@ -92,7 +93,7 @@ def page_replace_a_node(operator: Operator) -> None:
 
 
 def add_nodes_after_disaster(operator: Operator, survivor: Machine) -> None:
-    survivor.type(DISASTER_RECOVERY.line("systemctl start"))
+    survivor.type(DISASTER_RECOVERY.line("systemctl start cfgserver"))
     for machine in operator.others(survivor):
         start_new_node(operator.lab, survivor, f"cfgserver node add {machine.address}", machine)
     survivor.type(DISASTER_RECOVERY.span("cfgserver maintenance resume"))

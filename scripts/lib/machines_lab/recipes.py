@@ -14,8 +14,8 @@ HAPROXY = Page("proxies/haproxy.md")
 INSTALLATION = Page("start/installation.md")
 PLAIN_HOSTS = Page("operations/plain-hosts.md")
 PREPARE_REDIS = Page("start/prepare-redis.md")
-ROTATING = Page("security/rotating-secrets.md")
-UPGRADING = Page("operations/upgrading.md")
+ROTATING = Page("security/tls.md")
+UPGRADING = Page("operations/membership.md")
 
 NODE_FILE = "/etc/cfgserver/node.toml"
 DROP_IN = PLAIN_HOSTS.span("/etc/systemd/")

@@ -1,4 +1,4 @@
-//! *Back up and restore Redis data*, on the hosts of the *Production checklist* and *Prepare Redis*.
+//! The part on Redis data of *Backup and disaster recovery*, on the hosts of the *Production checklist* and *Prepare Redis*.
 
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -71,7 +71,7 @@ struct Commands {
 
 impl Commands {
     fn read() -> Self {
-        let mut page = Page::open("operations/backup.md");
+        let mut page = Page::between("operations/backup.md", "## Redis data", Some("## The state of the nodes"));
         let snapshot = page.take_example("cfgserver snapshot orders --output /srv/snapshots");
         // Each host has its own /var.
         let snapshot = snapshot.replace("/srv", "/var/srv");
