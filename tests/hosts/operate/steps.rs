@@ -1,4 +1,9 @@
 //! The steps of a run: what operators do, and what happens to them.
+//!
+//! Add a step in `steps/` for each new feature, and list it in a table of this file.
+//!
+//! A check must not write to a replica. After three such writes about 15 s apart, a node reports the replica, and the run then waits
+//! for a healthy status. Each new attempt can raise the report on another node, so the wait would never end.
 
 mod applies;
 mod clocks;

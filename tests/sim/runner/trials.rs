@@ -6,70 +6,70 @@ use super::sweep::Sweep;
 use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
-/// Expected failures of the simulator `groups`: a seed, and how it fails.
-const FAILING_SEEDS: [(u64, &str); 11] = [
+/// Expected failures of the simulator `groups`: the name of the case in the known limits, a seed, and how that seed fails.
+const FAILING_SEEDS: [(&str, u64, &str); 11] = [
     // With `identity strict` and without `CONFIG`, a whole group restarts in its former roles. All members are quarantined, so nothing is reported.
-    (1_862, "the last copy on a disk is kept"),
+    ("strict-identity-with-unsaved-roles", 1_862, "the last copy on a disk is kept"),
     // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
     // looks like one that has lost its files.
-    (2_447, "a primary that restarted with its data stays"),
+    ("flush-before-a-partition", 2_447, "a primary that restarted with its data stays"),
     // Automatic failover is switched off before a replaced primary is demoted, so its writes stay blocked.
-    (5_012, "the writes of A0 are held back"),
+    ("failover-off-before-the-demotion", 5_012, "the writes of A0 are held back"),
     // A replica copies a restarted primary that no node has seen, and the failover waits for a disk that has nothing more.
-    (5_435, "only writes on a disk need an operator"),
+    ("replica-resyncs-from-an-unseen-primary", 5_435, "only writes on a disk need an operator"),
     // A primary that has restarted with all its writes is replaced, after a partition and with slow disks.
-    (6_240, "a primary that restarted with its data stays"),
+    ("restart-after-a-partition", 6_240, "a primary that restarted with its data stays"),
     // With `identity strict`, a primary restarts empty while all replicas are quarantined. They resync without a report.
-    (6_431, "the last copy on a disk is kept"),
-    (6_638, "the last copy on a disk is kept"),
-    (9_260, "the last copy on a disk is kept"),
+    ("strict-identity-and-an-emptied-primary", 6_431, "the last copy on a disk is kept"),
+    ("strict-identity-and-an-emptied-primary", 6_638, "the last copy on a disk is kept"),
+    ("strict-identity-and-an-emptied-primary", 9_260, "the last copy on a disk is kept"),
     // A successor restarts as a replica of its former primary, which is quarantined, and copies it.
-    (6_542, "the last copy on a disk is kept"),
+    ("resync-from-a-quarantined-primary", 6_542, "the last copy on a disk is kept"),
     // With `identity strict`, a successor restarts and is quarantined, so the replaced primary is not demoted, and stays paused.
-    (6_572, "the writes of A0 are held back"),
+    ("strict-identity-and-a-restarted-successor", 6_572, "the writes of A0 are held back"),
     // A primary crashes twice while the nodes are partitioned. `master-reboot-down-after-period` replaces it, although it has returned with more.
-    (9_027, "the last copy on a disk is kept"),
+    ("reboot-period-and-a-lagging-replica", 9_027, "the last copy on a disk is kept"),
 ];
 
 /// The same for the simulator of workloads.
-const FAILING_WORKLOAD_SEEDS: [(u64, &str); 1] = [
+const FAILING_WORKLOAD_SEEDS: [(&str, u64, &str); 1] = [
     // A group with host names is stopped in turn while its former primary loads, and that one starts at its successor's address. Nothing
     // shows any more what the successor had, so there is no wait and no report.
-    (3_164, "the last copy on a disk is kept"),
+    ("former-primary-takes-the-successors-address", 3_164, "the last copy on a disk is kept"),
 ];
 
 /// The same for the simulator of confirmed writes.
-const FAILING_CONFIRMED_WRITES_SEEDS: [(u64, &str); 2] = [
+const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 2] = [
     // A power cut takes the last seconds from the primary's append-only file, in which workers have drained a queue. The file has far
     // more keys than the group, like one that was repaired.
-    (459, "is held"),
-    (1_019, "is held"),
+    ("power-cut-undoes-deletions", 459, "is held"),
+    ("power-cut-undoes-deletions", 1_019, "is held"),
 ];
 
 /// The same for the simulator of merges.
-const FAILING_MERGE_SEEDS: [(u64, &str); 4] = [
+const FAILING_MERGE_SEEDS: [(&str, u64, &str); 4] = [
     // A split is cancelled and applied again while its new instances are still leaving. They leave, and the split waits for them.
-    (378, "is not an instance of shard-1"),
+    ("split-applied-again-too-soon", 378, "is not an instance of shard-1"),
     // A quarantined replica of the source stays a replica of nobody, so the next split refuses to use it.
-    (731, "the pool is not Apart"),
-    (833, "the pool is not Apart"),
+    ("merge-with-a-quarantined-replica", 731, "the pool is not Apart"),
+    ("merge-with-a-quarantined-replica", 833, "the pool is not Apart"),
     // Faults break two full resyncs of a split, which then waits for a command that the simulated operator never gives.
-    (1_174, "failed 2 full resyncs"),
+    ("split-with-two-failed-resyncs", 1_174, "failed 2 full resyncs"),
 ];
 
 /// The same for the simulator of joined pools.
-const FAILING_JOINED_SEEDS: [(u64, &str); 2] = [
+const FAILING_JOINED_SEEDS: [(&str, u64, &str); 2] = [
     // A region goes back to an older snapshot twice before a relay has run, and gets an increment back that it still has.
-    (4_202_367_508_000_038_284, "a write was applied twice"),
+    ("two-older-snapshots-in-a-row", 4_202_367_508_000_038_284, "a write was applied twice"),
     // In a partition, the follower replaces a hash with `SET XX`, while the decider's hash expires with its last field.
-    (4_202_367_508_000_086_782, "the sides differ"),
+    ("set-xx-on-an-expiring-hash", 4_202_367_508_000_086_782, "the sides differ"),
 ];
 
 /// The same for the simulator of whole nodes.
-const FAILING_FULL_SEEDS: [(u64, &str); 1] = [
+const FAILING_FULL_SEEDS: [(&str, u64, &str); 1] = [
     // Automatic failover is off for good, and a primary restarts during an operator's failover. Nothing is repaired while it is off, so
     // that instance stays a master whose writes are blocked.
-    (40, "the writes of A2 are held back"),
+    ("restart-while-failover-is-off", 40, "the writes of A2 are held back"),
 ];
 
 pub(crate) fn all() -> Vec<Trial> {
@@ -83,7 +83,7 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
-        let failing: &[(u64, &str)] = match simulator.name {
+        let failing: &[(&str, u64, &str)] = match simulator.name {
             "groups" => &FAILING_SEEDS,
             "workloads" => &FAILING_WORKLOAD_SEEDS,
             "confirmed_writes" => &FAILING_CONFIRMED_WRITES_SEEDS,
@@ -92,9 +92,9 @@ pub(crate) fn all() -> Vec<Trial> {
             "full" => &FAILING_FULL_SEEDS,
             _ => &[],
         };
-        for &(seed, failure) in failing {
+        for &(case, seed, failure) in failing {
             let test = name(&format!("expected_failure_seed_{seed}"));
-            let trial = test_in_thread(test, move || check_failing_seed(simulator, seed, failure));
+            let trial = test_in_thread(test, move || check_failing_seed(simulator, case, seed, failure));
             // Whole nodes need more than a minute to wait for a group that never recovers, so only `--all` runs those.
             trials.push(trial.with_ignored_flag(simulator.name == "full"));
         }
@@ -131,7 +131,10 @@ fn sweep(simulator: &Simulator) -> Result<(), Failed> {
     Ok(sweep.judge(&report)?)
 }
 
-fn check_failing_seed(simulator: &Simulator, seed: u64, failure: &str) -> Result<(), Failed> {
+fn check_failing_seed(simulator: &Simulator, case: &str, seed: u64, failure: &str) -> Result<(), Failed> {
+    if !read_page("known-limits.md")?.contains(&format!("`{case}`")) {
+        return Err(format!("docs/internals/known-limits.md does not name {case}").into());
+    }
     match simulator.run_and_replay(seed).result {
         Err(why) if why.contains(failure) => Ok(()),
         other => Err(format!("seed {seed} no longer fails with \"{failure}\": {other:?}").into()),

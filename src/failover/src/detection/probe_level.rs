@@ -1,4 +1,4 @@
-//! Assigns which nodes probe which instances closely while a group is healthy. `docs/internals/failure-detection.md`
+//! Assigns which nodes probe which instances closely while a group is healthy. `docs/internals/failover-policy.md`
 //! explains why this is safe.
 
 use cfgserver_model::macros::named_enum;

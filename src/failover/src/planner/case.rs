@@ -1,4 +1,4 @@
-//! The named cases of the [rules](super::rules). `docs/operations/decisions.md` lists them in the same words.
+//! The named cases of the [rules](super::rules). `docs/internals/failover-policy.md` lists them in the same words.
 //!
 //! The last case of a plan decides. An outage or a request comes before it as a case of its own; a restart or a restore is part of its name.
 

@@ -86,9 +86,10 @@ fn every_case_has_a_scenario_and_a_row_in_the_manual() {
     let unreached = Vec::from_iter(Case::ALL.iter().filter(|case| !printed.contains(case.name())));
     assert!(unreached.is_empty(), "no scenario prints {unreached:?}");
 
-    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/decisions.md");
+    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/failover-policy.md");
     let manual = fs::read_to_string(manual).unwrap();
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
+    let (_, tables) = manual.split_once("\n## Why did it decide that?\n").unwrap();
+    let rows = tables.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     let listed = BTreeSet::from_iter(rows.map(|(case, _)| case));
     assert_eq!(listed, BTreeSet::from_iter(Case::ALL.iter().map(|case| case.name())));
 }
