@@ -10,7 +10,6 @@ from .page import PASSWORD, Page
 
 ANSIBLE = Page("operations/ansible.md")
 CHECKLIST = Page("start/production-checklist.md")
-HAPROXY = Page("proxies/haproxy.md")
 INSTALLATION = Page("start/installation.md")
 PLAIN_HOSTS = Page("operations/plain-hosts.md")
 PREPARE_REDIS = Page("start/prepare-redis.md")
@@ -137,7 +136,7 @@ def reboot_by_playbook(lab: Lab) -> None:
 
 def health_checks() -> str:
     """Returns the haproxy.cfg that finds the primary, with its backends repeated for each instance."""
-    config = HAPROXY.block("defaults")
+    config = PLAIN_HOSTS.block("defaults")
     backends = config[config.index("\nbackend ") :]
     for letter, number in (("b", 2), ("c", 3)):
         renamed = backends.replace("-a\n", f"-{letter}\n")

@@ -9,7 +9,7 @@ from .checks import expect, wait_until
 from .group import REDIS_CLI, ask_redis, expect_recovery, primary, store, wait_until_healthy
 from .hosts import Lab, Machine, boot, cut_power
 from .page import PASSWORD
-from .recipes import CHECKLIST, HAPROXY, PLAIN_HOSTS, PREPARE_REDIS, ROTATING, UPGRADING
+from .recipes import CHECKLIST, PLAIN_HOSTS, PREPARE_REDIS, ROTATING, UPGRADING
 from .writer import no_write_lost
 
 # How long after network-online.target a late address comes. Longer than the window of systemd's start limit.
@@ -100,8 +100,8 @@ def scene_haproxy(lab: Lab) -> None:
     start_group(lab)
     lab.first.type(PREPARE_REDIS.line("cfgserver status"))
     with lab.workstation.haproxy(recipes.health_checks()), no_write_lost():
-        recipes.switch_over(lab, HAPROXY)
-        lab.workstation.wait_for(HAPROXY.line("redis-cli"), f"ip={lab.first.address},port=6379,state=online")
+        recipes.switch_over(lab, PLAIN_HOSTS)
+        lab.workstation.wait_for(PLAIN_HOSTS.line("redis-cli -a"), f"ip={lab.first.address},port=6379,state=online")
 
 
 def scene_rolling_reboot(lab: Lab) -> None:

@@ -11,7 +11,8 @@ const FILE: &str = "sigma:\n  listen: 0.0.0.0:22121\n  hash: fnv1a_64\n  distrib
 const WRITES: &str = "for key in 1 2 3 4 5 6 7 8; do redis-cli -p 22121 SET key-$key written; done | sort | uniq -c";
 
 pub(crate) fn follow() {
-    let mut page = Page::open("start/migrating-from-twemproxy.md");
+    let mut page =
+        Page::between("proxies/twemproxy.md", "## Migrating from twemproxy", Some("## Run and inspect an agent"));
     let nodes = [1, 2, 3].map(|id| Machine::new(&format!("node-{id}"), Ipv4Addr::new(10, 0, 0, id)));
     let servers = [1, 2].map(|id| Machine::new(&format!("redis-{id}"), Ipv4Addr::new(10, 1, 0, id)));
     let proxies = [1, 2].map(|id| Machine::new(&format!("proxy-{id}"), Ipv4Addr::new(10, 2, 0, id)));
