@@ -1,4 +1,4 @@
-# Alert rules for Prometheus 2.7 and later. Each cluster is a job of its own; docs/reference/metrics.md describes the metrics.
+# Alert rules for Prometheus 2.7 and later. Each cluster is a job of its own; docs/reference/http.md describes the metrics.
 #
 # Numbers about the fleet come from the leader. While no node that is scraped leads, because the leadership moves or the leader
 # cannot be scraped, the other nodes speak for the fleet; and a problem counts for two minutes. So an alert lasts as long as its cause.

@@ -24,7 +24,6 @@ DISASTER_RECOVERY = Page("operations/backup.md")
 FLEET_FILE = Page("reference/fleet-file.md")
 MAINTENANCE = Page("operations/maintenance.md")
 OUTSIDE = Page("start/outside.md")
-REDIS_CONFIGURATION = Page("operations/redis-configuration.md")
 TROUBLESHOOTING = Page("operations/troubleshooting.md")
 
 
@@ -198,7 +197,7 @@ def page_fleet_file(operator: Operator) -> None:
     host.type("cat >>fleet.toml", '[defaults.redis]\nmaxmemory = "256mb"\n')
     host.type(FLEET_FILE.line("cfgserver apply") + " --yes")
     host.type(FLEET_FILE.line("cfgserver plan"))
-    expect("256mb" in host.type(REDIS_CONFIGURATION.line("cfgserver redis-config")), "the setting is not rolled out")
+    expect("256mb" in host.type(FLEET_FILE.line("cfgserver redis-config")), "the setting is not rolled out")
     for machine in lab.machines:
         expect(str(256 << 20) in ask_redis(lab, machine, "CONFIG GET maxmemory"), f"{machine.name} lacks the setting")
 

@@ -21,7 +21,7 @@ the leader points the replicas in other regions at it. After a network partition
   cfgserver keeper --listen 10.1.0.5:6390 --dir /var/lib/cfgserver-keeper --node 10.1.0.1:26379,10.1.0.2:26379
   redis-cli -h 10.1.0.5 -p 6390 INFO keeper      # show the groups that it replicates
 
-Manual: docs/multi-region/keeper.md";
+Manual: docs/multi-region/active-passive.md";
 
 #[derive(Debug, Args)]
 #[command(mut_arg("node", node_option_of_service))]

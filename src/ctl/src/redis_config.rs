@@ -188,7 +188,7 @@ save       3600 1 300 100        399
             }
         }
         assert_eq!(text.lines().count(), redis_settings::TABLE.len() + redis_settings::CLUSTER_TABLE.len() + 1);
-        let manual = include_str!("../../../docs/operations/redis-configuration.md");
+        let manual = include_str!("../../../docs/reference/fleet-file.md");
         assert!(manual.contains("cfgserver redis-config --list"), "the manual leads to the list");
     }
 

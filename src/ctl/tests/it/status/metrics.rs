@@ -151,11 +151,11 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     fleet.done(Command::ApplyFleet { change });
     let text = fleet.metrics(&mut SwitchCounts::default());
     let (_, names) = read(&text);
-    let manual = project("docs/reference/metrics.md");
+    let manual = project("docs/reference/http.md");
     for name in &names {
-        assert!(manual.contains(&format!("`{name}`")), "docs/reference/metrics.md lacks {name}");
+        assert!(manual.contains(&format!("`{name}`")), "docs/reference/http.md lacks {name}");
     }
-    for path in ["docs/reference/metrics.md", "scripts/monitoring/alerts.yml", "scripts/monitoring/board.json"] {
+    for path in ["docs/reference/http.md", "scripts/monitoring/alerts.yml", "scripts/monitoring/board.json"] {
         let text = project(path);
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let used: BTreeSet<&str> = words.filter(|word| word.starts_with("cfgserver_")).collect();
