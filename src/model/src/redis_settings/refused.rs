@@ -69,7 +69,7 @@ const OTHERS: &[(&str, &str)] = &[
         "cluster-replica-no-failover",
         "with the same value everywhere, no replica would take over. Set it on the instance, in redis.conf",
     ),
-    ("masteruser", "it must change together with the password. See the security section of the manual"),
+    ("masteruser", "it must change together with the password. See docs/security/tls.md"),
     (
         "replica-priority",
         "with the same value everywhere, no replica is preferred, and with 0 none is promoted. Set it on the instance, in redis.conf",
@@ -86,7 +86,7 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
     }
     if matches!(name, "masterauth" | "requirepass") {
         return Some(
-            "a password must be changed on the instances and in the groups together. See the security section of the manual",
+            "a password must be changed on the instances and in the groups together. See docs/security/tls.md",
         );
     }
     if is_per_instance(name) {

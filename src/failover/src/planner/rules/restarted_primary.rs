@@ -92,8 +92,8 @@ struct Pair<'f, 'a, 'r> {
     replica: &'f MemberFacts<'r>,
 }
 
-/// Decides whether this replica has more of the group's data than the suspect primary. The cases are the rows of "A primary restarts
-/// with less data" in the manual.
+/// Decides whether this replica has more of the group's data than the suspect primary. The cases are the rows of "A restarted
+/// primary" in `docs/internals/failover-policy.md`.
 pub(crate) fn compare(facts: &Facts<'_>, replica: &MemberFacts<'_>) -> Decision<Fate> {
     if !replica.record.synced {
         return Case::NotTheGroupsData.so(Fate::Stays);
