@@ -21,8 +21,7 @@ const TITLE_REASON_BYTES: usize = 160;
 pub fn show_group(status: &GroupStatus, explained: &[String], detail: PlanDetail) -> String {
     let servers: Vec<String> =
         status.servers.iter().map(|row| format!("{} of pool {}", row.server, row.pool)).collect();
-    let servers = if servers.is_empty() { "not used by any pool".to_owned() } else { servers.join(", ") };
-    let details = format!("revision {}, {servers}", status.source.revision);
+    let details = [vec![format!("revision {}", status.source.revision)], servers].concat().join(", ");
     let verdict = GroupVerdict::of(status);
     let title = match &verdict {
         Some(verdict) => format!("{} {}: {}", status.name, verdict.word, verdict.short_reason()),

@@ -405,7 +405,7 @@ fn footer(status: &FleetStatus) -> String {
     let drains = drains.filter(|found| matches!(found.kind, Kind::Drained | Kind::DrainOverdue));
     let drains: u64 = drains.map(|found| found.count.max(1)).sum();
     let clusters = status.redis_clusters.iter().filter(|row| row.changing).count() as u64;
-    let mut parts = vec![match status.joining {
+    let maintenance = match status.joining {
         0 if drains + status.changing + clusters == 0 => "maintenance: none".to_owned(),
         0 => {
             let parts = [(drains, "drain"), (status.changing, "group"), (clusters, "redis cluster")];
@@ -414,15 +414,11 @@ fn footer(status: &FleetStatus) -> String {
             format!("maintenance: {} (cfgserver maintenance)", parts.join(", "))
         }
         some => format!("maintenance: {} in initial sync", count(some, "instance")),
-    }];
-    if !status.notes.iter().any(|note| matches!(note.kind, Kind::FailoverOff | Kind::Observed)) {
-        parts.push("overrides: none".to_owned());
-    }
-    let file = match &status.since_apply {
-        None => "fleet file: none applied".to_owned(),
-        Some(since) => applied(since, status.source.time_ms),
     };
-    format!("{}\n{file}\n", parts.join("    "))
+    match &status.since_apply {
+        None => format!("{maintenance}\n"),
+        Some(since) => format!("{maintenance}\n{}\n", applied(since, status.source.time_ms)),
+    }
 }
 
 /// Describes the last apply, such as `fleet.toml: applied yesterday 14:02 UTC by admin1, nothing
