@@ -191,8 +191,8 @@ impl Spec {
         let Some(end) = name.len().checked_sub(row.len()) else {
             // The row's name is longer than the request's first word, so it can match only as `container|name`.
             let bar = row.get(name.len()) == Some(&b'|');
-            let in_container = bar && row[..name.len()].eq_ignore_ascii_case(name);
-            return in_container && args.get(1).is_some_and(|word| row[name.len() + 1..].eq_ignore_ascii_case(word));
+            let in_container = bar && is_spelled(&row[..name.len()], name);
+            return in_container && args.get(1).is_some_and(|word| is_spelled(&row[name.len() + 1..], word));
         };
         end == 0 && self.subcommands.is_empty() && row.eq_ignore_ascii_case(name)
     }
@@ -201,6 +201,22 @@ impl Spec {
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { arguments >= wanted } else { arguments == wanted }
     }
+}
+
+/// Whether a client's word is this name of the table, in any case. Every lookup compares two names, so long ones are compared eight
+/// bytes at a time. Such names have only lower-case letters, digits and hyphens.
+fn is_spelled(name: &[u8], word: &[u8]) -> bool {
+    let (Some(name_end), Some(word_end)) = (name.last_chunk::<8>(), word.last_chunk::<8>()) else {
+        return name.eq_ignore_ascii_case(word);
+    };
+    let is_same = |name: &[u8; 8], word: &[u8; 8]| {
+        let name = u64::from_ne_bytes(*name);
+        // Only letters have the bit 0x40, and their case is the bit 0x20.
+        let case_bits = (name & 0x4040_4040_4040_4040) >> 1;
+        u64::from_ne_bytes(*word) | case_bits == name
+    };
+    let mut chunks = name.as_chunks().0.iter().zip(word.as_chunks().0);
+    name.len() == word.len() && is_same(name_end, word_end) && chunks.all(|(name, word)| is_same(name, word))
 }
 
 /// Finds a request's table entry, or returns the unknown-command or arity error. `last` is tried
@@ -278,6 +294,19 @@ fn is_short_name(row: &[u8], name: &[u8]) -> bool {
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_matches_in_any_case_and_with_no_other_byte() {
+        let rows = table().iter().flat_map(|row| row.subcommands.iter().chain([row]));
+        for name in rows.map(|row| row.short_name().as_bytes()) {
+            for (place, byte) in (0..name.len()).flat_map(|place| (0..=u8::MAX).map(move |byte| (place, byte))) {
+                let mut word = name.to_vec();
+                word[place] = byte;
+                assert_eq!(is_spelled(name, &word), name.eq_ignore_ascii_case(&word), "{}", word.escape_ascii());
+            }
+            assert!(!is_spelled(name, &[name, name].concat()));
+        }
+    }
 
     #[test]
     fn the_last_row_is_found_again_for_the_same_request_only() {

@@ -75,6 +75,7 @@ pub struct Request(
 
 impl Request {
     /// The name as it was sent.
+    #[inline]
     pub fn name(&self) -> &[u8] {
         self.0.first().map_or(b"", |name| name)
     }

@@ -39,6 +39,8 @@ pub(super) fn is_for_operators(request: &Request) -> bool {
         || (is_one_of(request, &[b"CLIENT"]) && about_clients)
 }
 
+// Inlined, most comparisons end at a constant length.
+#[inline(always)]
 fn is_one_of(request: &Request, names: &[&[u8]]) -> bool {
     names.iter().any(|name| request.name().eq_ignore_ascii_case(name))
 }
