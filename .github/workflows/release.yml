@@ -40,9 +40,7 @@ jobs:
       - name: Check that the glibc of RHEL 9 is new enough
         run: |
           objdump --dynamic-syms target/scripts/release/cfgserver >symbols
-          if grep --extended-regexp 'GLIBC_2\.(3[5-9]|[4-9][0-9])' symbols; then exit 1; fi
-      - name: Fail over with the built program
-        run: scripts/quickstart --binary target/scripts/release/cfgserver
+          if grep --extended-regexp 'GLIBC_2\.(3[5-9]|[4-9][0-9])|GLIBCXX_3\.4\.[3-9][0-9]' symbols; then exit 1; fi
       - run: scripts/packaging/release target/scripts/release/cfgserver "${GITHUB_REF_NAME#v}" "ghcr.io/${GITHUB_REPOSITORY,,}" dist
         shell: bash
       - uses: actions/upload-artifact@v4
@@ -50,8 +48,27 @@ jobs:
           name: dist-${{ matrix.architecture }}
           path: ${{ matrix.files }}
 
+  # On Debian 12, because the Redis of Ubuntu 22.04 is older than cfgserver supports.
+  fail-over:
+    needs: build
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    container: debian:bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist-${{ matrix.architecture }}
+          path: dist
+      - run: apt-get update && apt-get install --yes ./dist/*.deb
+      - run: scripts/quickstart --binary /usr/bin/cfgserver
+
   publish:
-    needs: [test, build]
+    needs: [test, fail-over]
     runs-on: ubuntu-latest
     permissions:
       contents: write

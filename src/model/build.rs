@@ -1,5 +1,5 @@
-//! Stops a build for another system than Linux. This script has no dependencies and every crate waits for it, so it runs long before
-//! RocksDB is compiled.
+//! Stops a build for another system than Linux. This script has no dependencies, and most of the workspace waits for it, so Cargo runs
+//! it among the first, before RocksDB is compiled.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

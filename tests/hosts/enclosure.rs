@@ -42,8 +42,8 @@ fn missing_programs() -> Vec<&'static str> {
     needed.iter().filter_map(absent).collect()
 }
 
-/// Runs this program again in an enclosure, with the same words and more variables, and waits for it.
-pub(crate) fn enter(words: &[String], variables: &[(&str, &str)]) -> Result<ExitCode, String> {
+/// Returns the command that runs its arguments in a new enclosure, or why there can be none here.
+pub(crate) fn launcher() -> Result<Vec<&'static str>, String> {
     let missing = missing_programs();
     if !missing.is_empty() {
         return Err(format!("not installed: {}", missing.join(", ")));
@@ -67,6 +67,12 @@ pub(crate) fn enter(words: &[String], variables: &[(&str, &str)]) -> Result<Exit
             line.join(" ")
         ));
     }
+    Ok(line)
+}
+
+/// Runs this program again in an enclosure, with the same words and more variables, and waits for it.
+pub(crate) fn enter(words: &[String], variables: &[(&str, &str)]) -> Result<ExitCode, String> {
+    let line = launcher()?;
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let status = Command::new(line[0])
         .args(&line[1..])

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use libtest_mimic::Trial;
 
-use crate::{guides, operate};
+use crate::{enclosure, guides, operate};
 
 /// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one. They are named, because a new kind of
 /// step reorders the rounds of every seed.
@@ -28,6 +28,13 @@ pub(crate) fn all() -> Vec<Trial> {
     let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::{name}"), &[guides::WORD, name]));
     let mut trials = Vec::from(guides);
     trials.push(trial("operate::first_rounds", &OPERATE));
+    // scripts/test sets the variable, and there nothing may be skipped.
+    if std::env::var_os("CFGSERVER_TEST_ALL").is_none()
+        && let Err(why) = enclosure::launcher()
+    {
+        eprintln!("skipped: {why}");
+        return trials.into_iter().map(|trial| trial.with_ignored_flag(true)).collect();
+    }
     trials
 }
 

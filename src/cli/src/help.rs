@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fmt::Write;
 
+use cfgserver_ctl::status::Screen;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory};
 
@@ -79,10 +80,30 @@ pub(super) fn program() -> Command {
     let commands = overview(&program);
     let template =
         format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{commands}Options:\n{{options}}{{after-help}}");
-    // A width of 0 turns wrapping off, so that each option is one line for grep.
-    let width = console::Term::stdout().size_checked().map_or(0, |(_, columns)| usize::from(columns));
-    program = program.help_template(template).term_width(width);
+    program = program.help_template(template);
     program
+}
+
+/// Wraps a help text to the screen. In a pipe, each option stays on one line, for `grep`.
+pub(super) fn fitted(help: String, screen: Option<Screen>) -> String {
+    match screen {
+        Some(screen) => screen.render(|| with_whole_sentences(&help)),
+        None => help,
+    }
+}
+
+/// Joins the lines of sentences that the source code has broken. Lists and examples are indented, and keep their lines.
+fn with_whole_sentences(help: &str) -> String {
+    let is_prose = |line: &str| line.starts_with(|first: char| !first.is_whitespace());
+    let mut text = String::new();
+    let mut lines = help.lines().peekable();
+    while let Some(line) = lines.next() {
+        let is_broken =
+            is_prose(line) && !line.ends_with(['.', ':']) && lines.peek().is_some_and(|next| is_prose(next));
+        text.push_str(line);
+        text.push(if is_broken { ' ' } else { '\n' });
+    }
+    text
 }
 
 fn overview(program: &Command) -> String {
@@ -143,6 +164,20 @@ mod tests {
             "--config",
         ] {
             assert!(help.contains(line), "{line}:\n{help}");
+        }
+    }
+
+    #[test]
+    fn help_fits_a_terminal_and_loses_no_word() {
+        let mut program = super::program();
+        let mut helps = vec![program.render_help().to_string()];
+        helps.extend(program.get_subcommands_mut().map(|command| command.render_help().to_string()));
+        for help in helps {
+            let shown = fitted(help.clone(), Some(Screen { width: 100, height: 24, has_colour: false }));
+            // A command for pasting is never broken.
+            let too_wide = shown.lines().find(|line| line.chars().count() > 100 && !line.contains("cfgserver "));
+            assert_eq!(too_wide, None);
+            assert!(shown.split_whitespace().eq(help.split_whitespace()), "{shown}");
         }
     }
 

@@ -16,6 +16,7 @@ use cfgserver_model::{GroupMode, HostPort, RedisClusterName};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
+use crate::nodes::CONNECTION;
 use crate::nodes::{NODES, NodesArgs, OperatorArgs, TlsArgs, nodes, operator};
 use crate::{EnvVars, Invocation, UsageError};
 
@@ -93,17 +94,17 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
     /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_aliases = ["to", "host"])]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host", alias = "to", help_heading = CONNECTION)]
     node: Vec<HostPort>,
     /// Port of the nodes, replacing any in their addresses
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..), help_heading = CONNECTION)]
     port: Option<u16>,
     /// User name for the nodes [env: CFGSERVER_NODES_USER]
-    #[arg(long, value_name = "NAME", visible_alias = "to-user")]
+    #[arg(long, value_name = "NAME", alias = "to-user", help_heading = CONNECTION)]
     node_user: Option<String>,
     /// File containing the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in
     /// CFGSERVER_NODES_PASSWORD]
-    #[arg(long, value_name = "FILE", visible_alias = "to-password-file")]
+    #[arg(long, value_name = "FILE", alias = "to-password-file", help_heading = CONNECTION)]
     node_password_file: Option<PathBuf>,
     #[command(flatten)]
     tls: TlsArgs,

@@ -49,6 +49,7 @@ use cfgserver_ctl::lost::LostOptions;
 use cfgserver_ctl::merge::MergeOptions;
 use cfgserver_ctl::redis_config::ConfigOptions;
 use cfgserver_ctl::split::SplitOptions;
+use cfgserver_ctl::status::Screen;
 use cfgserver_ctl::status::StatusOptions;
 use cfgserver_node::ServeConfig;
 pub use check::ConfigDraft;
@@ -269,7 +270,7 @@ pub fn read(
             // Parse again with the overview of all commands, which only help and error texts need.
             let error = help::program().try_get_matches_from(&argv).err().unwrap_or(error);
             return match error.use_stderr() {
-                false => Ok(Invocation::Print(error.to_string())),
+                false => Ok(Invocation::Print(help::fitted(error.to_string(), Screen::of_stdout()))),
                 true => Err(help::usage_error(&error, &argv)),
             };
         }

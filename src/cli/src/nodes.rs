@@ -20,7 +20,7 @@ use crate::{CommandLine, EnvVars, Invocation, UsageError};
 pub(super) const NODES: &str = "CFGSERVER_NODES";
 /// Name of the command-line option that corresponds to `CFGSERVER_NODES`.
 const NODE: &str = "node";
-const CONNECTION: &str = "Connection options";
+pub(super) const CONNECTION: &str = "Connection options";
 
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {

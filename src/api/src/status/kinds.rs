@@ -241,7 +241,7 @@ kinds! {
     UnknownState = "unknown", Doubtful, Unhealthy(GroupHealth::Unknown),
         Verbs("is in an unknown state", "are in an unknown state"), WHY_UNHEALTHY;
     NodeSeesOtherwise = "node-sees-otherwise", Degraded, Node, Verbs("sees otherwise", "see otherwise"),
-        run("Which nodes:", "status nodes");
+        run("Which nodes:", "node list");
     ProtectionDiffers = "protection-differs", Degraded, Node, Verbs("is not protected", "are not protected"),
         step(["Start it with --protected yes. Details:", "Start them with --protected yes. Details:"], ["node list"; 2]);
 

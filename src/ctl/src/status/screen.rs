@@ -59,7 +59,7 @@ pub struct Screen {
 
 impl Screen {
     /// Returns the terminal on standard output; `None` for a pipe or a file.
-    pub(super) fn of_stdout() -> Option<Self> {
+    pub fn of_stdout() -> Option<Self> {
         if !std::io::stdout().is_terminal() {
             return None;
         }
