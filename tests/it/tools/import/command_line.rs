@@ -32,7 +32,7 @@ fn help_tells_the_options_the_environment_and_the_exit_codes() {
     let help = said(&cfgserver().args(["import", "--help"]).output().unwrap());
     for part in [
         "--from",
-        "--to",
+        "--node",
         "--mode",
         "--group",
         "--without",

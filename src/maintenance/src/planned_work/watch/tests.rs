@@ -137,10 +137,10 @@ impl Drained {
     /// The primary moves, as the leader would have it.
     fn moves(&mut self, to: Address, run_id: &str) {
         let (group, from) = (self.group(), self.group().primary);
-        let cause = if group.wish.is_some() {
-            MoveCause::Wish
-        } else if to == THERE {
+        let cause = if self.state.is_drained(from.ip) {
             MoveCause::Drain(from.ip)
+        } else if group.wish.is_some() {
+            MoveCause::Wish
         } else {
             MoveCause::DrainEnd(to.ip)
         };
