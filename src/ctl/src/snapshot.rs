@@ -76,11 +76,15 @@ pub struct SnapshotOptions {
     #[arg(short, long, value_name = "FOLDER")]
     output: PathBuf,
     /// Afterwards, delete all but this many snapshots of that name. The last one before a FLUSHALL stays [default: delete none]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     keep: Option<NonZeroUsize>,
     /// Print JSON
     #[arg(long)]
     json: bool,
+}
+
+fn parse_count(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "must be a whole number of 1 or more")
 }
 
 /// The output of `--json`.

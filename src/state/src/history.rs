@@ -18,7 +18,9 @@ use std::sync::Arc;
 
 use cfgserver_model::{DAY_MS, DurationMs, Event, GroupName, RequestedBy, Revision, Timestamp};
 use imbl::OrdMap;
-pub use record::{ChangedValue, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange, SwitchKind, SwitchRecord};
+pub use record::{
+    ChangedValue, HistoryEvent, HistoryRecord, NewGroupPrimary, ObjectKind, OperatorChange, SwitchKind, SwitchRecord,
+};
 pub use stored_text::{ChangeKind, TimedValue};
 
 use crate::{CLOCK_SKEW_MS_MAX, DirtyRecords, Entry, State};

@@ -80,8 +80,8 @@ use fleet::BEGUN_SPLITS_LEVEL;
 pub use fleet::{AppliedFile, AppliedGroup, FleetChange, NewGroup, OwnSettingsChange, PoolChange};
 pub use halves::HalfData;
 pub use history::{
-    ChangeKind, ChangedValue, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, ObjectKind, OperatorChange,
-    SwitchKind, SwitchRecord, TimedValue,
+    ChangeKind, ChangedValue, HISTORY_LEVEL, History, HistoryEvent, HistoryRecord, NewGroupPrimary, ObjectKind,
+    OperatorChange, SwitchKind, SwitchRecord, TimedValue,
 };
 pub use inherit::SettingSource;
 pub use instance_owner::{ClusterClaim, InstanceOwner};

@@ -208,6 +208,16 @@ fn a_snapshot_is_private_whatever_its_group_is_called_and_needs_credentials() {
 }
 
 #[test]
+fn a_file_as_output_and_a_count_of_zero_are_refused_by_their_cause() {
+    let Some(scene) = Scene::open() else { return };
+    let _group = scene.group("g", 0);
+    fs::write(&scene.output, "").unwrap();
+    assert!(scene.refusal("g", &[]).contains("is not a folder"));
+    let (code, said) = shown(&scene.command("g", &["--keep", "0"]).output().unwrap());
+    assert!(code == 64 && said.contains("1 or more"), "{said}");
+}
+
+#[test]
 fn a_group_with_tls_needs_certificates() {
     let Some(lab) = Lab::open() else { return };
     let authority = Authority::new();

@@ -58,6 +58,7 @@ impl OutputFolder {
     /// Creates the folder if necessary, and waits until no other command uses it.
     pub(super) async fn lock(path: &Path) -> anyhow::Result<Self> {
         let unwritable = || format!("cannot write to {}", shell::path(path));
+        anyhow::ensure!(path.is_dir() || !path.exists(), "{} is not a folder", shell::path(path));
         DirBuilder::new().recursive(true).mode(PRIVATE_FOLDER).create(path).with_context(unwritable)?;
         let mut has_waited = false;
         loop {

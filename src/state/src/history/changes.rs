@@ -306,7 +306,13 @@ pub(super) fn credentials(object: &mut ObjectRecorder<'_>, old: Option<&Credenti
         let [before, after] = [old, new].map(|user| user.map(|user| (&user.current.hash, user.is_rotating())));
         if before != after {
             let shown = |(_, is_rotating)| if is_rotating { "old and new" } else { settings::MASK }.to_owned();
-            object.option(&format!("password of user {name}"), before.map(shown), after.map(shown));
+            // A rotation has an old password, even if the nodes have not managed this user before.
+            let is_rotating = after.is_some_and(|(_, is_rotating)| is_rotating);
+            let before = match before {
+                None if is_rotating => Some(settings::MASK.to_owned()),
+                known => known.map(shown),
+            };
+            object.option(&format!("password of user {name}"), before, after.map(shown));
         }
     }
 }

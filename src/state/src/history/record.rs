@@ -131,6 +131,16 @@ pub struct SwitchRecord {
     /// What led to the decision, such as a drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Arc<str>>,
+    /// In a split: the new group, whose primary the same switch has promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_group: Option<NewGroupPrimary>,
+}
+
+/// A group that a split has created, with its first primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewGroupPrimary {
+    pub name: GroupName,
+    pub primary: Address,
 }
 
 impl SwitchRecord {

@@ -8,6 +8,7 @@ use cfgserver_model::{
     FailoverStage, Group, LostWrites, ReconfStep, RequestedBy, Revision, Switch, Timestamp, WriteLoss,
 };
 
+use super::record::NewGroupPrimary;
 use super::{HistoryEvent, HistoryRecord, SwitchKind, SwitchRecord};
 use crate::lost_writes::is_further_loss;
 use crate::{Command, DirtyRecords, REASONS_LEVEL, State};
@@ -51,7 +52,18 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<SwitchRecord> {
         None => SwitchKind::Readdressed,
     };
     let lost = loss_by_switch(old, kind, last);
-    Some(SwitchRecord { lost: lost.map(Arc::new), ..with_phases(old, kind, Some(last.to), last.at) })
+    let new_group = split_off(old, after);
+    Some(SwitchRecord { lost: lost.map(Arc::new), new_group, ..with_phases(old, kind, Some(last.to), last.at) })
+}
+
+/// Returns the group that the completed failover of `old` has split off.
+fn split_off(old: &Group, after: &State) -> Option<NewGroupPrimary> {
+    if after.header().level < REASONS_LEVEL {
+        return None;
+    }
+    let primary = old.failover.as_ref()?.twin.as_ref()?.address;
+    let group = after.primaries_on(primary.ip).find(|group| group.primary == primary)?;
+    Some(NewGroupPrimary { name: group.name.clone(), primary })
 }
 
 /// Returns the report on the writes that a switch gave up, or may have.
@@ -129,6 +141,7 @@ fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp
         fault: None,
         case: None,
         cause: None,
+        new_group: None,
     }
 }
 

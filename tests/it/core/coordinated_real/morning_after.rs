@@ -1,9 +1,11 @@
 //! A group on three hosts with default settings: the history explains its switches, and Redis is upgraded by the manual.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use cfgserver_test_support::{
-    Cluster, FAILOVER, Group, Lab, Node, SOON, cfgserver, release, shown, wait_for, wait_until,
+    Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, cfgserver, release, shown, wait_for, wait_until,
 };
 
 use super::drained::start;
@@ -146,4 +148,42 @@ fn redis_is_upgraded_host_by_host_as_the_manual_says() {
         assert_eq!(redis.call(&["GET", "key"]).text(), "kept");
     }
     assert!(!fleet.must(&["history", "orders"]).contains("(automatic)"));
+}
+
+/// Restarts a replica of an idle group as `cfgserver run` does, as a replica of nobody. Returns what `cfgserver lost` says afterwards.
+fn losses_after_detached_restart(lab: &Lab, server: &Path) -> String {
+    let primary = Redis::start_program(lab, server, &[]);
+    let port = primary.port;
+    let replica = Redis::start_program(lab, server, &[&format!("replicaof 127.0.0.1 {port}")]);
+    let mut group = Group { name: "orders".to_owned(), members: vec![primary, replica] };
+    group.wait_all_follow(port);
+    let mut cluster = Cluster::start(lab, 1);
+    cluster.monitor(&group, 5_000);
+    assert!(group.members[0].call(&["SET", "key", "kept"]).is_ok());
+    let replica = &mut group.members[1];
+    wait_until("the replica has the key", SOON, || replica.call(&["DBSIZE"]).to_string().contains('1'));
+    replica.try_call(&["SHUTDOWN"]);
+    wait_until("Redis has stopped", SOON, || !replica.is_running());
+    replica.kill();
+    let file = replica.folder().join("redis.conf");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "\nreplicaof 127.0.0.1 0\n").unwrap();
+    replica.restart();
+    wait_until("the replica is attached", FAILOVER, || replica.follows(port));
+    cluster.nodes[0].run(&["lost"]).1
+}
+
+#[test]
+fn a_replica_that_restarts_detached_leaves_no_doubt() {
+    let Some(lab) = Lab::open() else { return };
+    let lost = losses_after_detached_restart(&lab, Path::new("redis-server"));
+    assert!(lost.starts_with("No lost writes are known"), "{lost}");
+}
+
+/// There should be no report. But this release restores its offset under a new replication id, like an instance that took writes.
+#[test]
+fn expected_failure_a_redis_8_replica_that_restarts_detached_leaves_a_doubt() {
+    let Some(lab) = Lab::open() else { return };
+    let Some(server) = release("8") else { return };
+    let lost = losses_after_detached_restart(&lab, &server);
+    assert!(lost.contains("a history that the primary may lack"), "{lost}");
 }

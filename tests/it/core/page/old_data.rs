@@ -50,6 +50,11 @@ fn old_data_looks_old_until_the_node_has_sent_new_data() {
     cluster.nodes[0].kill();
     browser.wait_for_all(&["NO RESPONSE from the node", "Showing data from"]);
     assert_looks_old(browser);
+    browser.run("location.hash = 'group/shop'");
+    browser.wait_for("Not shown: no ");
+    assert!(!browser.text().contains("Loading"), "{}", browser.text());
+    browser.run("location.hash = ''");
+    browser.wait_true("document.body.classList.contains('view-fleet')");
 
     // The map of the restarted node arrives, and the last status is still the healthy one.
     cluster.nodes[1].kill();

@@ -164,7 +164,9 @@ fn switch(switched: &SwitchRecord, writes: Option<String>) -> String {
         return format!("~ group {group}: {from} {what}: {lost}");
     }
     let to = to.map_or_else(String::new, |to| to.to_string());
+    let new_group = switched.new_group.as_ref();
     let phases = [
+        new_group.map(|new| format!("{} became the primary of the new group {}", new.primary, new.name)),
         outage_ms.map(|ms| format!("unavailable for {}", format_duration(ms))),
         opened_ms.map(|ms| format!("started after {}", format_duration(ms))),
         promoted_ms.map(|ms| format!("promoted after {}", format_duration(ms))),

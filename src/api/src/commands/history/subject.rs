@@ -58,9 +58,13 @@ impl<'a> Subject<'a> {
     pub(super) fn part_of(&self, record: &HistoryRecord) -> Option<HistoryRecord> {
         let what = match &record.what {
             HistoryEvent::Switched(switched) => {
-                let mut instances = switched.to.into_iter().chain([switched.from]);
+                let new = switched.new_group.as_ref();
+                let mut instances =
+                    [Some(switched.from), switched.to, new.map(|new| new.primary)].into_iter().flatten();
                 let is_there = self.place.is_some_and(|place| instances.any(|address| place.has(address)));
-                if switched.group.as_str() != self.name && !self.groups.contains(&switched.group) && !is_there {
+                let mut groups = [Some(&switched.group), new.map(|new| &new.name)].into_iter().flatten();
+                let is_meant = groups.any(|group| group.as_str() == self.name || self.groups.contains(group));
+                if !is_meant && !is_there {
                     return None;
                 }
                 record.what.clone()
@@ -103,6 +107,9 @@ impl<'a> Subject<'a> {
         let is_current = known.contains(self.name) || self.place.is_some_and(|place| is_known_host(state, place.ip));
         if is_current || state.history().before(u64::MAX).any(|(_, record)| self.part_of(record).is_some()) {
             return None;
+        }
+        if self.place.is_some() {
+            return Some(errors::no_such_host(self.name.as_bytes()));
         }
         Some(errors::unknown_object(self.name, closest(self.name, known.iter().map(String::as_str))))
     }

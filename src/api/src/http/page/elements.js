@@ -1,6 +1,7 @@
 // Draws the page. Text is only ever set as text. What has not changed stays in place: so does the reading position, the
 // selection, and what is unfolded.
 
+import { contact } from './node.js';
 import { ago, local, timeOfDay, utc } from './words.js';
 
 const SVG = 'http://www.w3.org/2000/svg';
@@ -139,5 +140,6 @@ export const time = (at, now) =>
 
 // Why a part of the page is empty.
 export function missing(answer) {
-  return h('p', { class: 'dim' }, answer?.error ? `Not shown: ${answer.error}` : 'Loading');
+  const why = answer?.error ?? (contact.trouble ? 'no data from the node' : null);
+  return h('p', { class: 'dim' }, why ? `Not shown: ${why}` : 'Loading');
 }

@@ -86,7 +86,7 @@ export function size(bytes) {
   ];
   const [unit, name] = units.find(([unit]) => bytes >= unit) ?? [1, 'B'];
   const number = bytes / unit;
-  return `${unit > 1 && number < 100 ? number.toFixed(1) : Math.floor(number)} ${name}`;
+  return `${unit > 1 && number < 100 ? (Math.floor(number * 10) / 10).toFixed(1) : Math.floor(number)} ${name}`;
 }
 
 // The replication lag in a row of the node: `12.0 MiB, 20 s`. Empty if unknown.

@@ -134,6 +134,7 @@ fn switched() -> SwitchRecord {
         fault: Some("the candidate failed".into()),
         case: None,
         cause: None,
+        new_group: None,
     }
 }
 

@@ -114,6 +114,17 @@ fn switches(events: Vec<Event>) -> Vec<(String, u16)> {
 }
 
 #[test]
+fn the_history_names_the_new_group_of_a_split() {
+    let mut world = splitting();
+    world.done(Command::Raise { level: cfgserver_state::LEVEL });
+    world.done(open(&world));
+    world.done(complete(&world));
+    let (_, record) = world.state.history().before(u64::MAX).next().unwrap();
+    let cfgserver_state::HistoryEvent::Switched(switched) = &record.what else { panic!("{record:?}") };
+    assert_eq!(switched.new_group, Some(cfgserver_state::NewGroupPrimary { name: name("n"), primary: at(4) }));
+}
+
+#[test]
 fn both_halves_get_their_primaries_at_once() {
     let mut world = splitting();
     let version = world.state.revision();
