@@ -10,7 +10,7 @@ use cfgserver_failover::planner::{FleetLookup as _, in_sync};
 use cfgserver_io::tls::Tls;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{Reply, info_fields};
-use cfgserver_model::{Address, Group, InstanceInfo, Role, has_dropped_keys};
+use cfgserver_model::{Address, Failover, FailoverStage, Group, InstanceInfo, Role, has_dropped_keys};
 use cfgserver_redis::{InstanceTarget, Link, request};
 
 use super::manifest::FlushCount;
@@ -127,7 +127,9 @@ async fn catch_up(group: &Group, link: &mut Link, primary: &InstanceInfo) -> any
 pub(super) async fn primary_info(group: &Group, tls: &Tls) -> anyhow::Result<InstanceInfo> {
     let read = async {
         let record = group.primary_member().context("it is not a member")?;
-        ensure!(group.failover.is_none(), "a failover is in progress");
+        // Once the switch is committed, the failover only repoints replicas, which can take long.
+        let is_switched = |failover: &Failover| matches!(failover.stage, FailoverStage::Reconfigure { .. });
+        ensure!(group.failover.as_ref().is_none_or(is_switched), "a failover is in progress");
         ensure!(!group.unproven, "the nodes have not confirmed it since their restore");
         ensure!(record.quarantine.is_none(), "it is quarantined");
         let target = InstanceTarget::new(group.primary, &group.config).with_tls(tls);
