@@ -58,9 +58,10 @@ fn every_kind_of_key_arrives_and_the_emptied_instances_stay_detached() {
         assert!(is_refusing(redis));
         redis.kill();
         redis.start_with(Command::new("redis-server"), |reply| reply.to_string().contains("MASTERDOWN"));
-        let info = redis.call(&["INFO"]);
-        assert!(is_refusing(redis), "{}", info.text());
-        assert!(info.text().contains("db0:keys="), "{}", info.text());
+        // A detached instance replies MASTERDOWN even while it loads.
+        wait_until("the instance has loaded its file", SOON, || redis.info("loading") == "0");
+        assert!(is_refusing(redis));
+        assert!(redis.info("db0").starts_with("keys="));
     }
 
     let [old, new, next] = [&scene.source[0], &scene.target[0], &scene.target[1]].map(|redis| redis.port);
