@@ -247,7 +247,7 @@ impl<'a> Transfers<'a> {
                 members.make_contiguous().sort_by_key(|member| *member == group.primary);
                 continue;
             }
-            let source = match Source::check(&group, address, self.tls).await {
+            let source = match source::again_if_closed(async || Source::check(&group, address, self.tls).await).await {
                 Ok(source) => source,
                 Err(objection) => {
                     objections.push(format!("{address}: {objection:#}"));

@@ -11,7 +11,7 @@ use cfgserver_io::tls::Tls;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{Reply, info_fields};
 use cfgserver_model::{Address, Failover, FailoverStage, Group, InstanceInfo, Role, has_dropped_keys};
-use cfgserver_redis::{InstanceTarget, Link, request};
+use cfgserver_redis::{InstanceTarget, Link, LinkError, ResyncError, request};
 
 use super::manifest::FlushCount;
 use super::scope::Scope;
@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
 
     /// Returns the instance's INFO, or fails if it no longer has the group's current data.
     pub(super) async fn check_again(&self) -> anyhow::Result<InstanceInfo> {
-        let info = read_info(&mut connect(&self.target).await?).await?;
+        let info = again_if_closed(async || read_info(&mut connect(&self.target).await?).await).await?;
         ensure!(info.run_id == self.info.run_id, "the instance has restarted");
         if self.is_primary() {
             ensure!(info.role == Role::Primary, "the instance is no longer the primary");
@@ -141,6 +141,19 @@ pub(super) async fn primary_info(group: &Group, tls: &Tls) -> anyhow::Result<Ins
     read.await.with_context(|| format!("the primary {}", group.primary))
 }
 
+/// Runs a short conversation with an instance, and repeats it once if the instance closes the connection. After a switch, the leader
+/// disconnects the clients of the former primary several times.
+pub(super) async fn again_if_closed<T>(conversation: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let is_closed = |error: &anyhow::Error| {
+        matches!(error.downcast_ref(), Some(LinkError::Closed))
+            || matches!(error.downcast_ref(), Some(ResyncError::Link(LinkError::Closed)))
+    };
+    match conversation().await {
+        Err(error) if is_closed(&error) => conversation().await,
+        result => result,
+    }
+}
+
 pub(super) async fn connect(target: &InstanceTarget) -> anyhow::Result<Link> {
     Ok(Link::connect(target, CONNECT_TIMEOUT).await?)
 }
@@ -150,5 +163,32 @@ pub(super) async fn read_info(link: &mut Link) -> anyhow::Result<InstanceInfo> {
         Some(Reply::Bulk(text)) => Ok(parse_info(&text)?),
         Some(Reply::Error(error)) => bail!("{}", printable(&error)),
         _ => bail!("unexpected reply to INFO"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Returns how often a conversation runs that always fails like this.
+    fn attempts(error: impl Fn() -> anyhow::Error) -> u32 {
+        let attempts = Cell::new(0);
+        let failing = again_if_closed::<()>(async || {
+            attempts.update(|number| number + 1);
+            Err(error())
+        });
+        assert!(failing.now_or_never().is_some_and(|result| result.is_err()));
+        attempts.get()
+    }
+
+    #[test]
+    fn only_a_closed_connection_is_tried_again_and_only_once() {
+        assert_eq!(attempts(|| anyhow::Error::from(LinkError::Closed).context("the primary")), 2);
+        assert_eq!(attempts(|| ResyncError::Link(LinkError::Closed).into()), 2);
+        assert_eq!(attempts(|| LinkError::TimedOut.into()), 1);
     }
 }

@@ -16,7 +16,7 @@ use cfgserver_redis::{FullSyncLink, RdbFraming};
 
 use super::checksum::RdbChecker;
 use super::manifest::{SavedGroup, utc};
-use super::source::{Source, connect, read_info};
+use super::source::{Source, again_if_closed, connect, read_info};
 
 /// Maximum wait for the fork. An instance first finishes a running snapshot or rewrite of its append-only file.
 const START_TIMEOUT: Duration = Duration::from_hours(1);
@@ -34,7 +34,7 @@ pub(super) async fn save(
     received_bytes: &Cell<u64>,
 ) -> anyhow::Result<SavedGroup> {
     let mut link = tokio::select! {
-        begun = tokio::time::timeout(START_TIMEOUT, begin(&source)) => begun.ok().context("the instance does not start it")??,
+        begun = tokio::time::timeout(START_TIMEOUT, again_if_closed(async || begin(&source).await)) => begun.ok().context("the instance does not start it")??,
         Err(error) = watch(&source) => return Err(error),
     };
     // The instance forks now, and later writes are not in the file. If a replica is resynced from here on, it closes the connection.
