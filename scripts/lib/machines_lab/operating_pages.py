@@ -103,7 +103,8 @@ def page_restore_a_backup(operator: Operator) -> None:
     host = operator.any_machine()
     host.type(f"cp {recipes.back_up(host)} cluster.backup")
     for machine in lab.machines:
-        machine.type("systemctl stop cfgserver; rm -r /var/lib/cfgserver/*")
+        machine.type("systemctl stop cfgserver")
+        machine.type(DISASTER_RECOVERY.line("find /var/lib/cfgserver "))
     host.type(DISASTER_RECOVERY.line("cfgserver restore"))
     add_nodes_after_disaster(operator, host)
 

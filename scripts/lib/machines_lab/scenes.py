@@ -1,14 +1,15 @@
 """The scenes. Each starts with three machines that have just booted, and have Debian's Redis but no cfgserver."""
 
 import re
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from . import migration, operating_pages, recipes
 from .checks import expect, wait_until
-from .group import REDIS_CLI, ask_redis, expect_recovery, primary, store, wait_until_healthy
+from .group import REDIS_CLI, ask_redis, expect_recovery, is_stored, primary, store, wait_until_healthy
 from .hosts import Lab, Machine, boot, cut_power
-from .page import PASSWORD
+from .page import PASSWORD, Page
 from .recipes import CHECKLIST, PLAIN_HOSTS, PREPARE_REDIS, ROTATING, UPGRADING
 from .writer import no_write_lost
 
@@ -93,6 +94,33 @@ def scene_failed_backup(lab: Lab) -> None:
     expect(host.type(checksum) == previous, "the failed backup has changed the file")
     host.type("systemctl start cfgserver")
     wait_until("the backup is repeated", lambda: host.type(checksum) != previous)
+
+
+def scene_daily_snapshot(lab: Lab) -> None:
+    """The backup timer's service also takes a snapshot of the keys, and deletes older ones. The page restores the group from it."""
+    page = Page("operations/backup.md")
+    host = lab.first
+    list_files = "ls /var/lib/cfgserver-backup/snapshots/orders-*/orders.rdb"
+    start_group(lab)
+    store(lab, "yesterday")
+    recipes.back_up(host)
+    host.type(page.block("echo 'SNAPSHOT_OPTIONS").replace("--keep 7", "--keep 1"))
+    first = host.type(list_files)
+    store(lab, "today")
+    host.type("systemctl restart cfgserver-backup")
+    wait_until("a second snapshot has replaced the first", lambda: first not in host.attempt(list_files).output)
+    second = host.type(list_files)
+    expect(host.type(f"stat --format %a {second}") == "600", "the snapshot is not private")
+
+    store(lab, "mistake")
+    target = primary(lab)
+    shutil.copy(host.disk / second.lstrip("/"), target.disk / "root")
+    _, *restore, resume = page.steps("Redis data")
+    target.type(page.line("cfgserver group pause orders"))
+    target.type("".join(restore))
+    wait_until("all instances have the snapshot's keys", lambda: is_stored(lab, "today"))
+    target.type(resume)
+    store(lab, "tomorrow")
 
 
 def scene_haproxy(lab: Lab) -> None:
