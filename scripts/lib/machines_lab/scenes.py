@@ -115,10 +115,13 @@ def scene_daily_snapshot(lab: Lab) -> None:
     store(lab, "mistake")
     target = primary(lab)
     shutil.copy(host.disk / second.lstrip("/"), target.disk / "root")
-    _, *restore, resume = page.steps("Redis data")
+    _, *restore, show_link, resume = page.steps("Redis data")
     target.type(page.line("cfgserver group pause orders"))
     target.type("".join(restore))
-    wait_until("all instances have the snapshot's keys", lambda: is_stored(lab, "today"))
+    for machine in lab.machines:
+        if machine is not target:
+            machine.wait_for(show_link, "master_link_status:up")
+    expect(is_stored(lab, "today"), "an instance lacks the snapshot's value")
     target.type(resume)
     store(lab, "tomorrow")
 

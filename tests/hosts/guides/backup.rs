@@ -62,6 +62,7 @@ struct Commands {
     replace_files: String,
     add_append_only_file: String,
     start: String,
+    show_link: String,
     resume: String,
     show_ring: String,
     stop: String,
@@ -82,7 +83,7 @@ impl Commands {
         let replace_files = page.take("redis-check-rdb ");
         let add_append_only_file = page.take("install ");
         let start = page.take("systemctl start ");
-        page.take("cfgserver status orders");
+        let show_link = page.take("redis-cli ");
         let resume = page.take("cfgserver group resume orders");
         let show_ring = page.take("cfgserver call CFG POOL sigma");
         let count_flushes = page.take("grep ");
@@ -98,6 +99,7 @@ impl Commands {
             replace_files,
             add_append_only_file,
             start,
+            show_link,
             resume,
             show_ring,
             stop,
@@ -119,8 +121,10 @@ impl Commands {
         // A person takes long enough for the nodes to see the primary as down.
         node.until(&format!("cfgserver status {}", group.name), "NO PRIMARY");
         group.hosts[0].types(&self.start);
-        group.await_keys(keys);
-        group.await_replicas(node);
+        for replica in &group.hosts[1..] {
+            replica.until(&self.show_link, "master_link_status:up");
+            assert_eq!(replica.types(&format!("{REDIS_CLI} DBSIZE")).trim(), keys.to_string());
+        }
         node.types(&self.resume.replace("orders", group.name));
         group.check(node, keys);
     }
