@@ -273,7 +273,8 @@ impl Session {
             self.channels.len(),
             self.patterns.len(),
             self.last_request,
-            self.user_name(),
+            // Nodes log in with the cluster secret. Redis lists a connection without a user like this.
+            if self.is_peer { "(superuser)" } else { self.user_name() },
             self.tracking.as_ref().map_or(-1, Tracking::redirection),
             self.protocol.version(),
             self.library_name,

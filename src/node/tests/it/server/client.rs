@@ -57,6 +57,8 @@ async fn a_connection_of_another_node_is_a_replica_to_kill() {
     me.send("CLIENT LIST TYPE replica\r\n").await;
     let listed = me.reply().await;
     assert!(listed.contains(" flags=S ") && listed.lines().count() == 1, "{listed}");
+    assert!(!listed.contains(" user=default "), "{listed}");
+    me.ask("CLIENT KILL USER default\r\n", ":0\r\n").await;
     me.ask("CLIENT KILL TYPE replica\r\n", ":1\r\n").await;
     me.ask("CLIENT KILL TYPE replica\r\n", ":0\r\n").await;
 }
