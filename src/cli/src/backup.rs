@@ -15,12 +15,12 @@ const KEY_BYTES_MIN: usize = 16;
 
 pub(super) const HELP: &str = "\
 Examples:
-  cfgserver backup --node 10.1.0.11:26379 --output cluster.backup
+  cfgserver backup --node 10.0.0.1:26379 --output cluster.backup
   cfgserver backup --key-file backup.key > cluster.backup    # encrypted
   cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
   cfgserver serve --data-dir /var/lib/cfgserver              # a single-node cluster; add more with cfgserver node add
 
-A backup has no Redis keys. To save those: cfgserver snapshot
+A backup has no Redis keys. To save those, use cfgserver snapshot.
 If a node has survived with its data, cfgserver recover loses less than a restore.
 
 To generate a key: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)

@@ -20,11 +20,11 @@ pub(super) const HELP: &str = "\
 Examples:
   cfgserver maintenance                   # show pending maintenance operations
   cfgserver maintenance --watch           # watch them until all have finished
-  cfgserver maintenance orders-17         # show one group only
+  cfgserver maintenance orders            # show one group only
   cfgserver maintenance pause --for 2h    # start no further steps; failovers continue
   cfgserver maintenance resume            # also enables maintenance where it is disabled
-  cfgserver maintenance resume orders-17  # retry a blocked group
-  cfgserver maintenance cancel orders-17  # keep the group's current instances
+  cfgserver maintenance resume orders     # retry a blocked group
+  cfgserver maintenance cancel orders     # keep the group's current instances
 
 To disable the automatic failover of a group instead: cfgserver group pause
 

@@ -87,7 +87,7 @@ pub(super) fn program() -> Command {
 /// Wraps a help text to the screen. In a pipe, each option stays on one line, for `grep`.
 pub(super) fn fitted(help: String, screen: Option<Screen>) -> String {
     match screen {
-        Some(screen) => screen.render(|| with_whole_sentences(&help)),
+        Some(screen) => screen.render(|| with_comments_above(&with_whole_sentences(&help), screen.width)),
         None => help,
     }
 }
@@ -102,6 +102,20 @@ fn with_whole_sentences(help: &str) -> String {
             is_prose(line) && !line.ends_with(['.', ':']) && lines.peek().is_some_and(|next| is_prose(next));
         text.push_str(line);
         text.push(if is_broken { ' ' } else { '\n' });
+    }
+    text
+}
+
+/// Moves a comment above its example if the line is too wide. Wrapped in place, the comment's end would read as a command.
+fn with_comments_above(help: &str, width: usize) -> String {
+    let mut text = String::new();
+    for line in help.lines() {
+        let example = line.trim_start();
+        let indent = &line[..line.len() - example.len()];
+        _ = match example.split_once("  # ").filter(|_| line.chars().count() > width) {
+            Some((command, comment)) => writeln!(text, "{indent}# {comment}\n{indent}{}", command.trim_end()),
+            None => writeln!(text, "{line}"),
+        };
     }
     text
 }
@@ -177,8 +191,20 @@ mod tests {
             // A command for pasting is never broken.
             let too_wide = shown.lines().find(|line| line.chars().count() > 100 && !line.contains("cfgserver "));
             assert_eq!(too_wide, None);
-            assert!(shown.split_whitespace().eq(help.split_whitespace()), "{shown}");
+            let [shown_words, words] = [&shown, &help].map(|text| {
+                let mut words = Vec::from_iter(text.split_whitespace());
+                words.sort_unstable();
+                words
+            });
+            assert_eq!(shown_words, words, "{shown}");
         }
+    }
+
+    #[test]
+    fn a_comment_that_does_not_fit_stands_above_its_example() {
+        let help = "  cfgserver status     # all\n  cfgserver status orders     # only one group\n";
+        let shown = fitted(help.to_owned(), Some(Screen { width: 40, height: 24, has_colour: false }));
+        assert_eq!(shown, "  cfgserver status     # all\n  # only one group\n  cfgserver status orders\n");
     }
 
     #[test]

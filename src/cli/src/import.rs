@@ -94,7 +94,7 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::parse_node)]
     from: Option<HostPort>,
     /// Cluster nodes; the first one to respond is used [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host", alias = "to", help_heading = CONNECTION)]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, aliases = ["host", "to"], help_heading = CONNECTION)]
     node: Vec<HostPort>,
     /// Port of the nodes, replacing any in their addresses
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), help_heading = CONNECTION)]

@@ -26,7 +26,7 @@ pub(super) const CONNECTION: &str = "Connection options";
 pub(super) struct NodesArgs {
     /// Cluster nodes; the first one to respond is used. Without it, those of ~/.config/cfgserver/client.toml, or this host's node
     /// [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
-    #[arg(help_heading = CONNECTION, long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, visible_alias = "host")]
+    #[arg(help_heading = CONNECTION, long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::parse_node, alias = "host")]
     pub(super) node: Vec<HostPort>,
     /// Port of the nodes, replacing any in their addresses
     #[arg(help_heading = CONNECTION, long, value_parser = clap::value_parser!(u16).range(1..))]

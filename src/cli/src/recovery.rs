@@ -37,7 +37,7 @@ survive, pick the one with the highest last-applied in the output of cfgserver c
 
   cfgserver recover --data-dir /var/lib/cfgserver
   cfgserver serve ...                                        # with the node's previous options
-  cfgserver node add 10.1.0.12                               # add new nodes, with new IDs and empty data directories
+  cfgserver node add 10.0.0.2                                # add new nodes, with new IDs and empty data directories
 
 Changes that only the lost nodes had are gone. Never restart those nodes with their old data. Groups with a quorum above 1 do not fail
 over until enough nodes have been added. If no node has survived, use cfgserver restore with a backup.

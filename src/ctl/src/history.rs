@@ -22,7 +22,7 @@ use crate::status::say_wrapped;
 pub const HELP: &str = "\
 Examples:
   cfgserver history                       # recent changes, newest last
-  cfgserver history orders-17             # changes to a group, pool or user
+  cfgserver history orders                # changes to a group, pool or user
   cfgserver history 10.0.0.1 --since 12h  # what happened on a host last night
   cfgserver history --since '2026-03-14 02:00' --until '2026-03-14 03:00'
   cfgserver history node-3                # changes to a node

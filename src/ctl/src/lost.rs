@@ -30,8 +30,8 @@ const JOINED_WARNING: &str = "do not replay writes lost in a failover into a joi
 pub const HELP: &str = "\
 Examples:
   cfgserver lost                                     # show what was lost in each failover
-  cfgserver lost orders-17                           # list the keys, if a node saved the commands
-  cfgserver lost orders-17 --commands > lost.resp    # export the commands of the last loss
+  cfgserver lost orders                              # list the keys, if a node saved the commands
+  cfgserver lost orders --commands > lost.resp       # export the commands of the last loss
   redis-cli -h 10.0.0.7 --pipe < lost.resp           # replay them; review them first, as they may overwrite newer values
 
 --commands prints nothing and fails if the last loss has no saved commands, or if the group has failed over since: name an older

@@ -55,7 +55,7 @@ Examples:
   cfgserver snapshot orders --output /srv/snapshots             # creates /srv/snapshots/orders-2027-01-08T021500Z
   cfgserver snapshot sigma --output /srv/snapshots --keep 7     # a pool; then deletes all but its last 7 snapshots
 
-To save the state of the nodes: cfgserver backup
+To save the state of the nodes, use cfgserver backup.
 Manual, with the steps of a restore: docs/operations/backup.md
 
 Exit codes: 0 saved, 1 refused or failed, 64 invalid command line.";

@@ -37,8 +37,8 @@ Examples:
   cfgserver status proxies     # every proxy, and whether it is up to date
   cfgserver status unused      # instances that no longer belong to any group
   cfgserver status zones       # every zone; likewise regions
-  cfgserver status orders-17   # details of a group or Redis Cluster
-  cfgserver status 10.1.0.7    # details of a pool, host, zone, region, instance or proxy
+  cfgserver status orders      # details of a group or Redis Cluster
+  cfgserver status 10.0.0.1    # details of a pool, host, zone, region, instance or proxy
 
 If a name is ambiguous, the group takes precedence.
 On a terminal, the output is fitted to its width, and health is coloured unless NO_COLOR is set.

@@ -58,9 +58,9 @@ pub const DRAIN_HELP: &str = "\
 A drain moves all primaries off the hosts without losing writes, and returns when the hosts can be rebooted. The primaries move back when it ends.
 For a reboot, pass --until-undrain. Any other drain ends as soon as the instances have restarted and are in sync.
 
-  cfgserver drain 10.1.0.7 --dry-run
-  cfgserver drain 10.1.0.7 --for 1h --until-undrain --reason \"kernel update\" --yes
-  cfgserver undrain 10.1.0.7 --wait
+  cfgserver drain 10.0.0.1 --dry-run
+  cfgserver drain 10.0.0.1 --for 1h --until-undrain --reason \"kernel update\" --yes
+  cfgserver undrain 10.0.0.1 --wait
 
 Exit codes: 0 the hosts can be rebooted, 2 blocked (do not reboot them yet), 1 refused or failed, 64 invalid command line.";
 
