@@ -393,7 +393,7 @@ mod tests {
                     Some("check") => panic!("{name} teaches --check"),
                     Some("dry-run") => {}
                     Some("yes") => assert_eq!(option.get_short(), Some('y'), "{name}"),
-                    Some("node") => assert!(option.get_visible_aliases().unwrap().contains(&"host"), "{name}"),
+                    Some("node") => assert!(option.get_aliases().unwrap().contains(&"host"), "{name}"),
                     _ => continue,
                 }
                 found.push(format!("{name} --{}", option.get_long().unwrap()));
