@@ -235,12 +235,15 @@ fn why_not_replaced(
     }
     match failover_blocker(group, sources.times) {
         _ if group.failover.is_some() => "a failover is in progress".to_owned(),
-        Some(FailoverBlocker::NoGoodReplica) => match selection.countdown(sources.times.log) {
-            Some(when) => format!("failover {when}: {}", against_replicas(group, selection)),
-            None => {
-                against_replicas(group, selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default()
+        // Other nodes may reach a replica that the leader has refused. Then no reason is known here.
+        Some(FailoverBlocker::NoGoodReplica) if !selection.ineligible.is_empty() => {
+            match selection.countdown(sources.times.log) {
+                Some(when) => format!("failover {when}: {}", against_replicas(group, selection)),
+                None => {
+                    against_replicas(group, selection) + &with_unproven_copy(group, seen, selection).unwrap_or_default()
+                }
             }
-        },
+        }
         Some(held @ FailoverBlocker::Braked(_)) if group.outage.is_some() => {
             let left_ms = held.remaining_ms(sources.times).unwrap_or_default();
             format!("{held}; the wait ends in {}", format_duration(left_ms))

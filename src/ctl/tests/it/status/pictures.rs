@@ -86,6 +86,23 @@ fn old_data_is_offered_only_to_a_group_without_a_primary() {
 }
 
 #[test]
+fn a_replica_that_the_leader_has_refused_is_not_called_unknown() {
+    let mut fleet = fleet();
+    fleet.lose_primary("orders-server001", 15_000);
+    let group = fleet.group("orders-server001");
+    let replicas = group.replicas().map(|(address, _)| (*address, "down".into())).collect();
+    fleet.done(cfgserver_state::Command::Outage {
+        group: group.id,
+        on: group.version,
+        votes: 3,
+        silent_ms: None,
+        replicas,
+    });
+    let text = &fleet.status().problems[0].text;
+    assert!(text.ends_with("is down; no replica is good"), "{text}");
+}
+
+#[test]
 fn a_host_that_died_is_one_problem_and_its_groups_are_another() {
     let status = bad_night().status();
     assert_eq!(status.health, Health::Degraded);
