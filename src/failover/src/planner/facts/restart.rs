@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{AofState, Group, LoadedKeys, ReplicationPosition};
+use cfgserver_model::{AofState, Group, InstanceInfo, LoadedKeys, ReplicationPosition};
 
 use crate::planner::durations::ROUNDING_MS;
 use crate::planner::facts::diverged_writes::effective_fork;
@@ -62,6 +62,11 @@ fn initial_data_without_fork(facts: &Facts<'_>, primary: &MemberFacts<'_>) -> In
     } else {
         InitialData::Unknown
     }
+}
+
+/// Whether an instance starts from a snapshot without showing how old that is, as Redis before 7.0 does.
+pub(crate) fn hides_position(info: &InstanceInfo) -> bool {
+    matches!(info.loaded, LoadedKeys::AtLeast(_))
 }
 
 /// Whether the last INFO at the primary's address is that of a replica, which had the address until the primary moved there.

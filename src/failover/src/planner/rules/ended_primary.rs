@@ -13,6 +13,7 @@ use crate::planner::facts::age;
 use crate::planner::facts::ended_process::linked_replica;
 use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::MemberFacts;
+use crate::planner::facts::restart::hides_position;
 use crate::planner::rules::eligibility::DataGrade;
 use crate::planner::rules::grade::grade_data;
 use crate::planner::rules::purpose::SelectionPurpose;
@@ -41,10 +42,15 @@ pub(crate) fn due_at(facts: &Facts<'_>) -> Option<Instant> {
         return None;
     }
     // The failure detector has counted the refusals itself, perhaps since before this node became the leader.
-    if facts.sees_down(ended.address) {
+    if facts.sees_down(ended.address) || is_replaced_if_it_returns(facts) {
         return Some(ended.since);
     }
     Some(ended.since.plus(patience_ms(&facts.group.config)))
+}
+
+/// Whether the next process could not prove that it has all data. Waiting for it would only let it take writes that are then lost.
+fn is_replaced_if_it_returns(facts: &Facts<'_>) -> bool {
+    !facts.group.manages_minimum() && facts.primary().is_some_and(|primary| hides_position(&primary.info))
 }
 
 fn patience_ms(config: &GroupConfig) -> DurationMs {

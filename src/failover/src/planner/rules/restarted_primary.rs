@@ -4,7 +4,7 @@
 //! replica that could replace it may still come.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Instant, LoadedKeys, UnmanagedReason};
+use cfgserver_model::{Address, Instant, UnmanagedReason};
 
 use crate::planner::case::{Case, Decision};
 use crate::planner::durations::SHORT_GAP_MS;
@@ -13,8 +13,8 @@ use crate::planner::facts::group::Facts;
 use crate::planner::facts::member::{Link, MemberFacts, Origin, Process};
 use crate::planner::facts::missing_keys::are_deleted_later;
 use crate::planner::facts::restart::{
-    BeyondSnapshot, Start, has_resynced, is_process_of_replica, kept_by_predecessor, was_promoted_with_all,
-    written_since_snapshot,
+    BeyondSnapshot, Start, has_resynced, hides_position, is_process_of_replica, kept_by_predecessor,
+    was_promoted_with_all, written_since_snapshot,
 };
 use crate::planner::rules::adoption::only;
 use crate::planner::rules::freshness;
@@ -143,10 +143,10 @@ impl Pair<'_, '_, '_> {
     fn beats_any_snapshot(&self) -> bool {
         let facts = self.facts;
         let info = &self.primary.info;
-        let hides_position = self.suspect.is_restarted && matches!(info.loaded, LoadedKeys::AtLeast(_));
         let ready_at = facts.sighting(self.primary.address).map_or(facts.now, |seen| seen.continuity.ready_at);
         let is_in_time = info.unsaved_changes == 0 || facts.now.since(ready_at) <= SHORT_GAP_MS;
-        hides_position
+        self.suspect.is_restarted
+            && hides_position(info)
             && is_in_time
             && self.replica.origin != Origin::Unknown
             && age::was_connected_until_restart(facts, self.replica)

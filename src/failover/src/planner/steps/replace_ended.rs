@@ -55,7 +55,8 @@ fn has_recent_info(builder: &mut PlanBuilder<'_>, due: Instant) -> bool {
     };
     let (primary, deadline) = (builder.group.primary, asked_at.plus(FRESH_INFO_MS));
     // A process that has finished loading answers at once; one that is still loading may not.
-    let awaits_primary = builder.sees_up(primary) && builder.info(primary).is_none_or(|(_, at)| at < asked_at);
+    let is_listening = builder.sees_up(primary) && builder.sighting(primary).is_some_and(|seen| !seen.refused);
+    let awaits_primary = is_listening && builder.info(primary).is_none_or(|(_, at)| at < asked_at);
     if awaits_primary && !builder.is_due(deadline) {
         return false;
     }
