@@ -10,8 +10,8 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     // They reach goals that the first seeds miss. In 1,823 and 2,058, a replica only seems to be connected to the end.
-    regression_seeds: &[1_007, 1_028, 1_172, 1_307, 1_823, 2_058, 2_126, 2_885, 3_425],
-    seeds: 900,
+    regression_seeds: &[1_007, 1_028, 1_172, 1_307, 1_823, 2_058, 2_126, 2_885, 3_425, 6_240],
+    seeds: 901,
     goals: reached::goals,
     rare_goals: &[
         "abort: timeout",

@@ -69,7 +69,9 @@ pub(crate) struct Run {
 
 impl Simulator {
     fn fixed_seeds(&self) -> Seeds {
-        Seeds::new(self.regression_seeds, 1..=self.seeds)
+        // An expected failure runs as a test of its own.
+        let failing = trials::failing_seeds(self).iter().map(|(_, seed, _)| *seed);
+        Seeds::new(self.regression_seeds, 1..=self.seeds).without(failing)
     }
 
     /// Runs a seed, and fails it unless replays are identical to that run and to each other.

@@ -7,11 +7,17 @@ use std::ops::RangeInclusive;
 pub(super) struct Seeds {
     single: &'static [u64],
     range: RangeInclusive<u64>,
+    /// Seeds of the range that are left out.
+    gaps: Vec<u64>,
 }
 
 impl Seeds {
     pub(super) fn new(single: &'static [u64], range: RangeInclusive<u64>) -> Self {
-        Self { single, range }
+        Self { single, range, gaps: Vec::new() }
+    }
+
+    pub(super) fn without(self, seeds: impl Iterator<Item = u64>) -> Self {
+        Self { gaps: seeds.filter(|seed| self.range.contains(seed)).collect(), ..self }
     }
 
     /// Parses `A..B`, which includes both ends.
@@ -26,11 +32,11 @@ impl Seeds {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
-        self.single.iter().copied().chain(self.range.clone())
+        self.single.iter().copied().chain(self.range.clone().filter(|seed| !self.gaps.contains(seed)))
     }
 
     pub(super) fn count(&self) -> u64 {
         let span = self.range.end().saturating_sub(*self.range.start());
-        span.saturating_add(1 + self.single.len() as u64)
+        span.saturating_add(1 + self.single.len() as u64) - self.gaps.len() as u64
     }
 }

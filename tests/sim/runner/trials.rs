@@ -17,8 +17,8 @@ const FAILING_SEEDS: [(&str, u64, &str); 11] = [
     ("failover-off-before-the-demotion", 5_012, "the writes of A0 are held back"),
     // A replica copies a restarted primary that no node has seen, and the failover waits for a disk that has nothing more.
     ("replica-resyncs-from-an-unseen-primary", 5_435, "only writes on a disk need an operator"),
-    // A primary that has restarted with all its writes is replaced, after a partition and with slow disks.
-    ("restart-after-a-partition", 6_240, "a primary that restarted with its data stays"),
+    // A primary before Redis 7.0 hangs, loses power, and restarts with all its writes. Its replica passes for connected to the end.
+    ("restart-after-a-hang", 602, "a primary that restarted with its data stays"),
     // With `identity strict`, a primary restarts empty while all replicas are quarantined. They resync without a report.
     ("strict-identity-and-an-emptied-primary", 6_431, "the last copy on a disk is kept"),
     ("strict-identity-and-an-emptied-primary", 6_638, "the last copy on a disk is kept"),
@@ -72,6 +72,18 @@ const FAILING_FULL_SEEDS: [(&str, u64, &str); 1] = [
     ("restart-while-failover-is-off", 40, "the writes of A2 are held back"),
 ];
 
+pub(super) fn failing_seeds(simulator: &Simulator) -> &'static [(&'static str, u64, &'static str)] {
+    match simulator.name {
+        "groups" => &FAILING_SEEDS,
+        "workloads" => &FAILING_WORKLOAD_SEEDS,
+        "confirmed_writes" => &FAILING_CONFIRMED_WRITES_SEEDS,
+        "merges" => &FAILING_MERGE_SEEDS,
+        "joined" => &FAILING_JOINED_SEEDS,
+        "full" => &FAILING_FULL_SEEDS,
+        _ => &[],
+    }
+}
+
 pub(crate) fn all() -> Vec<Trial> {
     // Simulated time does not care how slowly it passes, but the real processes of other tests do.
     _ = rustix::process::nice(19);
@@ -83,16 +95,7 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
-        let failing: &[(&str, u64, &str)] = match simulator.name {
-            "groups" => &FAILING_SEEDS,
-            "workloads" => &FAILING_WORKLOAD_SEEDS,
-            "confirmed_writes" => &FAILING_CONFIRMED_WRITES_SEEDS,
-            "merges" => &FAILING_MERGE_SEEDS,
-            "joined" => &FAILING_JOINED_SEEDS,
-            "full" => &FAILING_FULL_SEEDS,
-            _ => &[],
-        };
-        for &(case, seed, failure) in failing {
+        for &(case, seed, failure) in failing_seeds(simulator) {
             let test = name(&format!("expected_failure_seed_{seed}"));
             let trial = test_in_thread(test, move || check_failing_seed(simulator, case, seed, failure));
             // Whole nodes need more than a minute to wait for a group that never recovers, so only `--all` runs those.
