@@ -10,6 +10,9 @@ use cfgserver_state::State;
 
 use super::{DesiredSettings, RolloutPermit, permit_for_group};
 
+/// With `confirming-replicas`, each change is followed by a save of the start fence, which breaks the links for up to this long.
+const RECONNECT_MS: DurationMs = 3_000;
+
 /// Instances that a rollout changes one after the other, and judges together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RolloutTarget {
@@ -185,10 +188,14 @@ impl RolloutTarget {
             Self::Shard(cluster, shard) => (cluster, shard),
             Self::Group(group) => {
                 let sighting = sightings.sighting(group.id, address)?;
+                let may_reconnect = |info: &Arc<InstanceInfo>| {
+                    let is_recent = info.primary_link_down_ms.is_some_and(|ms| ms <= RECONNECT_MS);
+                    group.manages_minimum() && info.role == Role::Replica && !info.primary_link_up && is_recent
+                };
                 return Some(InstanceHealth {
                     is_down: sighting.verdict.is_down(),
                     refuses_clients: !sighting.write_refusals.is_empty(),
-                    info: sighting.last_info.zip(sighting.last_info_at),
+                    info: sighting.last_info.filter(|info| !may_reconnect(info)).zip(sighting.last_info_at),
                 });
             }
         };

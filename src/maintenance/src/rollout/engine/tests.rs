@@ -20,6 +20,8 @@ struct Fleet {
     down: BTreeSet<Address>,
     /// These have reached `maxclients`.
     full: BTreeSet<Address>,
+    /// Since when the link of a replica is down.
+    unlinked: BTreeMap<Address, u64>,
     /// In the order of the changes.
     changed: Vec<Address>,
     now: u64,
@@ -40,7 +42,10 @@ impl Sightings for Seen<'_> {
             true => Verdict::Down { since },
             false => Verdict::Up,
         };
-        let info = healthy_info("x", group.recorded_role(address));
+        let mut info = healthy_info("x", group.recorded_role(address));
+        if let Some(since) = self.0.unlinked.get(&address) {
+            (info.primary_link_up, info.primary_link_down_ms) = (false, Some(self.0.now - since));
+        }
         Some(Sighting {
             verdict,
             last_info: Some(Arc::new(info)),
@@ -62,6 +67,7 @@ impl Fleet {
             fragile: BTreeSet::new(),
             down: BTreeSet::new(),
             full: BTreeSet::new(),
+            unlinked: BTreeMap::new(),
             changed: Vec::new(),
             now: 1_000,
         };
@@ -208,6 +214,25 @@ fn it_stops_when_the_canary_begins_to_refuse_clients_in_its_soak() {
     let stage = fleet.run();
     assert!(matches!(&stage, RolloutStage::Stopped { instance, .. } if *instance == at(0, 1)), "{stage:?}");
     assert_eq!(fleet.changed.len(), 2);
+}
+
+#[test]
+fn a_link_that_the_start_fence_breaks_stops_nothing_unless_it_stays_down() {
+    for is_back in [true, false] {
+        let mut fleet = Fleet::new(RolloutOptions { soak_ms: 600_000, ..RolloutOptions::default() });
+        while !matches!(fleet.state.rollout().unwrap().stage, RolloutStage::Soaking { .. }) {
+            assert!(fleet.step());
+        }
+        fleet.apply(Command::Set { name: name(0), settings: vec![Setting::ConfirmingReplicas(1)] });
+        let broken_at = fleet.now;
+        fleet.unlinked.insert(at(0, 2), broken_at);
+        while fleet.now == broken_at && fleet.step() {}
+        if is_back {
+            fleet.unlinked.clear();
+        }
+        let stage = fleet.run();
+        assert_eq!(stage == RolloutStage::Done, is_back, "{stage:?}");
+    }
 }
 
 /// The rollout may be what cures them.
