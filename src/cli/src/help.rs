@@ -111,11 +111,15 @@ fn with_comments_above(help: &str, width: usize) -> String {
     let mut text = String::new();
     for line in help.lines() {
         let example = line.trim_start();
-        let indent = &line[..line.len() - example.len()];
-        _ = match example.split_once("  # ").filter(|_| line.chars().count() > width) {
-            Some((command, comment)) => writeln!(text, "{indent}# {comment}\n{indent}{}", command.trim_end()),
-            None => writeln!(text, "{line}"),
-        };
+        if line.chars().count() > width
+            && let Some((command, comment)) = example.split_once("  # ")
+        {
+            let indent = &line[..line.len() - example.len()];
+            text.push_str(&format!("{indent}# {comment}\n{indent}{}", command.trim_end()));
+        } else {
+            text.push_str(line);
+        }
+        text.push('\n');
     }
     text
 }
@@ -192,7 +196,7 @@ mod tests {
             let too_wide = shown.lines().find(|line| line.chars().count() > 100 && !line.contains("cfgserver "));
             assert_eq!(too_wide, None);
             let [shown_words, words] = [&shown, &help].map(|text| {
-                let mut words = Vec::from_iter(text.split_whitespace());
+                let mut words: Vec<&str> = text.split_whitespace().collect();
                 words.sort_unstable();
                 words
             });
