@@ -71,7 +71,7 @@ fn a_primary_that_was_replaced_while_it_loaded_acknowledges_no_write() {
     crash_and_load(&mut group.members[0], Duration::from_secs(120));
     cluster.wait_primary("alpha", replica);
     let leader = cluster.leader();
-    wait_until("the leader has blocked its writes", SOON, || cluster.nodes[leader].log_text().contains("block writes"));
+    cluster.nodes[leader].wait_logged("block writes");
     cluster.nodes[leader].kill();
     cluster.leader();
 

@@ -178,7 +178,7 @@ fn peers_that_disagree_and_a_node_that_joins_all_get_the_same_defaults() {
     cluster.nodes[2].add_words(&other);
     cluster.start_all();
     let first = &cluster.nodes[0];
-    assert!(first.log_text().contains("differ in initial-defaults"));
+    first.wait_logged("differ in initial-defaults");
 
     let words = vec!["--join".to_owned(), first.address().to_string()];
     let (id, port) = (4, lab.port());

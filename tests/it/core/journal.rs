@@ -32,7 +32,7 @@ fn an_automatic_failover_is_one_warning_and_only_the_journal_gets_priorities() {
     cluster.monitor(&group, 1_000);
     group.members[0].kill();
     for node in &cluster.nodes {
-        wait_until("the failover ends", SOON, || node.log_text().contains("+failover-end"));
+        node.wait_logged("+failover-end");
         wait_until("the warning", SOON, || !warnings(node).is_empty());
         let [warning] = &warnings(node)[..] else { panic!("{}", node.log_text()) };
         let promotion = format!("{} is the new primary; unavailable for ", group.members[1].address());

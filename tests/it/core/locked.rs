@@ -51,7 +51,7 @@ fn a_wrong_password_is_shown_and_replaces_no_primary() {
         subscribers.iter().all(|one| one.count("+odown", "") + one.count("+try-failover", "") == 0)
     });
     let at = cluster.leader();
-    assert!(cluster.nodes[at].log_text().contains("WRONGPASS"), "the log does not say why");
+    cluster.nodes[at].wait_logged("WRONGPASS");
     set(&cluster, RIGHT);
     cluster.wait_healthy(&group);
     for one in &subscribers {

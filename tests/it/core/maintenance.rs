@@ -64,6 +64,7 @@ fn off_holds_a_failover_on_every_node_and_leader_until_it_is_on_again() {
     }
     let leader = cluster.leader();
     let held = "automatic failover is off, no replica promoted";
+    cluster.nodes[leader].wait_logged(held);
     let logged = cluster.nodes[leader].log_text().matches(held).count();
     assert_eq!(logged, 1, "said once");
     // A new leader, and nodes that were restarted, know it too.

@@ -21,7 +21,7 @@ fn idle_clients_leave_descriptors_to_the_database_and_to_instances() {
         let count: u64 = node.info("maxclients").parse().unwrap_or(0);
         (50..ALLOWED - FOR_TABLES).contains(&count)
     });
-    assert!(node.log_text().contains("open file limit is too low"), "it is not logged");
+    node.wait_logged("open file limit is too low");
     let idle: Vec<TcpStream> = (0..2 * ALLOWED).map(|_| node.client().stream()).collect();
     // Its first request is read, and answered.
     let refused = node.call(&["CLIENT", "ID"]);

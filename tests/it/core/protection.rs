@@ -34,7 +34,7 @@ fn a_new_cluster_is_protected_unless_the_option_opens_it_and_then_says_so() {
     assert_eq!(node.info("protected"), "1");
     assert_eq!(started_again(&mut node, &OPEN), "0");
     assert!(status(&node).contains("--protected no gives"));
-    wait_until("the log says so", SOON, || node.log_text().contains("--protected no gives"));
+    node.wait_logged("--protected no gives");
 }
 
 #[test]

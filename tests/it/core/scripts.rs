@@ -176,7 +176,7 @@ fn a_node_that_refuses_scripts_runs_none() {
     set(&cluster.nodes[0], "notification-script", &notify.path);
     set(&cluster.nodes[0], "quorum", "1");
     let at = cluster.leader();
-    wait_until("the leader says why", SOON, || cluster.nodes[at].log_text().contains("this node does not run scripts"));
+    cluster.nodes[at].wait_logged("this node does not run scripts");
     assert_eq!(notify.lines(), Vec::<String>::new());
 }
 

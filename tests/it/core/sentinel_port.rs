@@ -58,7 +58,7 @@ fn a_sentinel_keeps_its_port_through_restarts_and_loses_it_when_it_stays_down() 
     await_takeover(&node);
     let id = Client::connect(port).unwrap().call(&["SENTINEL", "MYID"]);
     assert_eq!(id.text(), node.call(&["SENTINEL", "MYID"]).text());
-    assert!(node.log_text().contains("took the port of sentinel-listen"));
+    node.wait_logged("took the port of sentinel-listen");
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_second_port_that_is_taken_is_a_clear_refusal() {
 fn both_ports_serve_and_the_second_changes_nothing() {
     let world = Lab::bare();
     let (mut node, proxy) = two_ports(&world);
-    assert!(node.log_text().contains(&format!("proxy_listen=\"127.0.0.1:{proxy}\"")));
+    node.wait_logged(&format!("proxy_listen=\"127.0.0.1:{proxy}\""));
     for (name, port) in [("pool-1", "11"), ("plain", "12")] {
         assert!(node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", port, "1"]).is_ok());
     }
@@ -129,7 +129,7 @@ fn names_that_netease_cannot_tell_apart_are_warned_of_once() {
     wait_until("the warning is in the log", SOON, || !warnings().is_empty());
     // What is logged later is behind it: had it been said again, that would stand before this.
     node.call(&["SENTINEL", "REMOVE", "shard2"]);
-    wait_until("the log goes on", SOON, || node.log_text().contains("-monitor master shard2"));
+    node.wait_logged("-monitor master shard2");
     let warnings = warnings();
     assert!(warnings.len() == 1 && warnings[0].contains("short=shard1 long=shard10"), "{warnings:?}");
 }
@@ -185,6 +185,7 @@ fn only_clients_that_are_allowed_reach_the_second_port() {
         let refused = ping([127, 0, 0, 1]).unwrap_err();
         assert!(matches!(refused.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{refused}");
     }
+    node.wait_logged("not in proxy-allow");
     let log = node.log_text();
     let lines = log.lines().filter(|line| line.contains("not in proxy-allow"));
     assert_eq!(lines.count(), 1, "one line a minute: {log}");

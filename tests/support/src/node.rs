@@ -332,6 +332,12 @@ impl Node {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    /// Waits until the log has a text. A node may write a line after clients have seen what the line reports.
+    #[track_caller]
+    pub fn wait_logged(&self, text: &str) {
+        wait_until(&format!("node {} logs '{text}'", self.id), SOON, || self.log_text().contains(text));
+    }
+
     /// The processor time that it has used.
     pub fn cpu_seconds(&self) -> f64 {
         let used = ["used_cpu_user", "used_cpu_sys"].map(|name| self.info(name).parse::<f64>().unwrap());
