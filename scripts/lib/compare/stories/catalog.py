@@ -14,6 +14,8 @@ __all__ = ["STORIES"]
 CACHE = (*NO_PERSISTENCE, *FullCache.CONFIG)
 HANG = TradeOff("A process that hangs looks like a busy one, and gets as long as under Sentinel.", extra_downtime_s=25)
 WRITES_ON_DISK = TradeOff("Only the dead primary's disk has the last writes, so the group waits for it, or for an operator.", awaits_operator=True)
+PRIMARY_REBOOTS = TradeOff("The primary has writes on disk that the replica is known to lack, so cfgserver does not promote the replica. "
+                           "If the primary does not return, an operator runs `cfgserver failover --allow-old-data`.", extra_downtime_s=15)
 
 
 # --- crashes and planned work ---
@@ -284,7 +286,7 @@ def leftover_dump_file(d: Deployment) -> None:
 
 
 @also_without_rewrites
-@story()
+@story(PRIMARY_REBOOTS)
 def reboot_replica_first(d: Deployment) -> None:
     """Both instances reboot with AOF; the replica is back 15 s before the primary."""
     primary, replica = d.start(config=AOF)
@@ -297,8 +299,7 @@ def reboot_replica_first(d: Deployment) -> None:
 
 
 @also_without_rewrites
-@story(TradeOff("The primary has writes on disk that the replica is known to lack, so cfgserver does not promote the replica. "
-                "If the primary does not return, an operator runs `cfgserver failover --allow-old-data`.", extra_downtime_s=15))
+@story(PRIMARY_REBOOTS)
 def reboot_with_stale_replica(d: Deployment) -> None:
     """The primary reboots for 15 s; meanwhile its replica returns from an absence of 30 s, with its AOF."""
     primary, replica = d.start(config=AOF)
