@@ -25,8 +25,9 @@ class Node(Server):
     def prepare(self) -> list[object]:
         peers = ",".join(f"{identity}={host.address}:{port}" for identity, (host, port) in enumerate(self.members, 1))
         # Start from Sentinel's timings, so that equal settings are equal. The comma is an empty list, and releases without the option ignore it.
-        # The scripts manage nodes on other hosts as they manage Sentinels: without a login.
-        opened = [] if self.members[self.identity - 1][0].address.startswith("127.") else ["CFGSERVER_PROTECTED=no"]
+        # The scripts manage nodes on other hosts, or of other Unix users, as they manage Sentinels: without a login.
+        own_host, _ = self.members[self.identity - 1]
+        opened = [] if own_host.address.startswith("127.") and not own_host.launcher else ["CFGSERVER_PROTECTED=no"]
         return ["env", *opened, "CFGSERVER_INITIAL_DEFAULTS=,", self.binary, "serve", "--node-id", self.identity, "--listen", self.address(),
                 "--data-dir", self.folder, "--peers", peers, *self.options]
 
