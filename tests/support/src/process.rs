@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
 use super::{now, wait_for};
 
 /// A running child. It ends, hard, when this is dropped.
@@ -53,9 +55,11 @@ impl Process {
         wait_for(what, limit, || self.ended())
     }
 
-    /// Hangs it (SIGSTOP).
+    /// Hangs it (SIGSTOP), and returns once it has stopped. Until then, its `epoll_wait` could still pick up a new request.
     pub fn freeze(&mut self) {
         self.signal("STOP");
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&self.child)), options).unwrap();
         self.stopped = true;
     }
 
