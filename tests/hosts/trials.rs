@@ -2,18 +2,17 @@
 
 use std::process::Command;
 
+use cfgserver_test_support::is_long_run;
 use libtest_mimic::Trial;
 
 use crate::{enclosure, guides, operate};
 
 /// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one. They are named, because a new kind of
 /// step reorders the rounds of every seed.
-const OPERATE: [&str; 13] = [
+const OPERATE: [&str; 11] = [
     operate::WORD,
     "--seed",
     "1",
-    "--steps",
-    "1,2,3,4",
     "--step",
     "kill-node,second-primary,mishap",
     "--step",
@@ -24,10 +23,16 @@ const OPERATE: [&str; 13] = [
     "abandoned-transfer,replace-all-nodes",
 ];
 
+/// Variants of other guides, which only `scripts/test --all` runs.
+const SLOW_GUIDES: [&str; 2] = ["backup-under-run", "sentinel-by-moves"];
+
 pub(crate) fn all() -> Vec<Trial> {
-    let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::{name}"), &[guides::WORD, name]));
+    let guides = guides::ALL.map(|(name, _)| {
+        trial(&format!("guides::{name}"), &[guides::WORD, name]).with_ignored_flag(SLOW_GUIDES.contains(&name))
+    });
     let mut trials = Vec::from(guides);
-    trials.push(trial("operate::first_rounds", &OPERATE));
+    let rounds = ["--steps", if is_long_run() { "1,2,3,4" } else { "1,2" }];
+    trials.push(trial("operate::first_rounds", &[&OPERATE[..], &rounds].concat()));
     // scripts/test sets the variable, and there nothing may be skipped.
     if std::env::var_os("CFGSERVER_TEST_ALL").is_none()
         && let Err(why) = enclosure::launcher()

@@ -57,6 +57,7 @@ impl Reader<'_> {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn every_command_on_the_page_works_as_copied() {
     let Some(lab) = Lab::open() else { return };
     let Some(Console { browser, mut cluster, .. }) = Console::open(&lab, 3) else { return };
@@ -143,6 +144,7 @@ fn connecting_commands(words: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn the_page_knows_the_words_of_the_command_line() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };
@@ -157,6 +159,7 @@ fn the_page_knows_the_words_of_the_command_line() {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn copy_fills_the_clipboard_where_scripts_have_none() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };

@@ -27,6 +27,7 @@ fn clock_time(browser: &Browser, record: &Json) -> String {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn each_failover_has_its_time_and_cause_and_an_outage_is_never_too_short() {
     let Some(lab) = Lab::open() else { return };
     let Some(mut console) = Console::open(&lab, 1) else { return };
@@ -67,6 +68,7 @@ fn each_failover_has_its_time_and_cause_and_an_outage_is_never_too_short() {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn pools_count_servers_and_groups_and_links_lead_to_their_nodes() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 3) else { return };

@@ -33,6 +33,7 @@ fn assert_looks_old(browser: &Browser) {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn old_data_looks_old_until_the_node_has_sent_new_data() {
     let Some(lab) = Lab::open() else { return };
     let Some(mut console) = Console::open(&lab, 3) else { return };
@@ -84,6 +85,7 @@ fn old_data_looks_old_until_the_node_has_sent_new_data() {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn a_page_whose_user_is_removed_looks_old_and_leaves_time_for_a_password() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };

@@ -19,6 +19,7 @@ const SMALLEST_GAP: &str = "
     return Math.min(...cells.map((cell) => edges(cell).left - edges(before(cell)).right))";
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn a_phone_shows_the_primaries_on_its_first_screen() {
     let Some(lab) = Lab::open() else { return };
     let Some(console) = Console::open(&lab, 1) else { return };

@@ -14,6 +14,7 @@ fn assert_not_now(console: &Console, why: &str) {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn a_host_can_be_rebooted_only_if_the_drain_would_start() {
     let Some(lab) = Lab::open() else { return };
     let Some(mut console) = Console::open(&lab, 3) else { return };
