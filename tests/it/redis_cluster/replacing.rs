@@ -129,7 +129,9 @@ fn a_replacement_goes_on_whoever_dies() {
         wait_well(&cluster.nodes[leader], 7);
         let mut dead = vec![shards.servers[1].id()];
         shards.servers[1].kill();
-        wait_until("the order is given", FAILOVER, || first.times_told(order) > 0);
+        // A spare that joins quickly may never hear of the dead node, and so has nothing to forget.
+        let recipient = if order == "forget" { &shards.servers[0] } else { &first };
+        wait_until("the order is given", FAILOVER, || recipient.times_told(order) > 0);
         match victim {
             Victim::Leader => cluster.nodes[leader].kill(),
             Victim::Spare => {
