@@ -258,9 +258,7 @@ fn an_orderly_restart_of_a_busy_primary_leaves_no_entry() {
     for number in 0..100 {
         assert!(group.members[0].call(&["SET", "key", &number.to_string()]).is_ok());
     }
-    _ = group.members[0].try_call(&["SHUTDOWN"]);
-    wait_until("the primary has exited", FAILOVER, || !group.members[0].is_running());
-    group.members[0].kill();
+    group.members[0].shut_down(&[]);
     wait_until("the replica takes over", FAILOVER, || cluster.nodes[0].primary_of("alpha") != old);
     group.members[0].restart();
     group.wait_all_follow(cluster.nodes[0].primary_of("alpha"));

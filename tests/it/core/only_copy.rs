@@ -134,8 +134,7 @@ fn a_replica_that_was_disconnected_for_an_orderly_restart_is_attached_without_a_
     let mut group = Group::start(&lab, "orders", 1);
     cluster.monitor(&group, 30_000);
     wait_recorded(&cluster, &group);
-    _ = group.members[0].try_call(&["SHUTDOWN"]);
-    group.members[0].kill();
+    group.members[0].shut_down(&[]);
     wait_until("the replica is disconnected", SOON, || group.members[1].info("master_host") == "0.0.0.0");
     group.members[0].restart();
     group.wait_all_follow(group.members[0].port);
@@ -164,8 +163,7 @@ fn restart_both_in_order(cluster: &mut Cluster, group: &mut Group) -> String {
     for (index, member) in group.members.iter_mut().enumerate().take(2) {
         cluster.wait_primary("orders", member.port);
         assert!(member.call(&["SET", &format!("by:{index}"), "1"]).is_ok());
-        _ = member.try_call(&["SHUTDOWN"]);
-        member.kill();
+        member.shut_down(&[]);
     }
     group.members[1].restart();
     group.members[0].restart();
@@ -206,7 +204,8 @@ fn redis_6_that_restarts_from_an_old_snapshot_wipes_no_replica() {
     assert!(group.members[0].call(&["SET", "last", "1"]).is_ok());
     wait_until("the replica has the write", SOON, || has(&group.members[1], "last"));
     group.members[0].kill();
-    wait_until("the replica is disconnected", SOON, || group.members[1].info("master_host") == "0.0.0.0");
+    // The promotion follows the disconnection at once.
+    wait_until("the replica is disconnected or promoted", SOON, || group.members[1].info("master_host") != "127.0.0.1");
     group.members[0].restart();
     group.wait_all_follow(group.members[1].port);
     assert!(group.members.iter().all(|redis| has(redis, "last")));

@@ -187,8 +187,7 @@ fn goes_on_where_it_was(server: Option<PathBuf>) {
 
     // The west is away for longer than the backlog of the primary lasts.
     let bridge = fleet.bridge();
-    _ = fleet.west[bridge].client().unwrap().try_call(&["SHUTDOWN", "SAVE"]);
-    fleet.west[bridge].kill();
+    fleet.west[bridge].shut_down(&["SAVE"]);
     fleet.write(&fleet.east[0], "two");
     fleet.west[bridge].restart();
     wait_until("it has what it missed", FAILOVER, || fleet.west_has("two"));

@@ -146,8 +146,7 @@ fn unusual_healthy_fleets_are_ok_on_every_node() {
     fs::rename(file.with_extension("kept"), &file).unwrap();
     for index in (0..3).rev() {
         for redis in groups.iter_mut().filter_map(|group| group.members.get_mut(index)) {
-            _ = redis.try_call(&["SHUTDOWN", "SAVE"]);
-            redis.kill();
+            redis.shut_down(&["SAVE"]);
             redis.restart();
         }
         wait_until("all fleets are OK after a restart", 2 * SOON, || {

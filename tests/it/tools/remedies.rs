@@ -167,10 +167,9 @@ fn reboot_in_order(options: &[&str], last_command: &[&str]) {
     cluster.monitor(&group, 30_000);
     must(&cluster.nodes[0], &["group", "set", "orders", "refused-after-milliseconds=1000"]);
     assert!(!group.members[0].call(last_command).is_error());
-    _ = group.members[0].try_call(&["SHUTDOWN"]);
+    group.members[0].shut_down(&[]);
     let next = group.members[1].port;
     cluster.wait_primary("orders", next);
-    group.members[0].kill();
     group.members[0].restart();
     group.wait_all_follow(next);
     let text = must(&cluster.nodes[0], &["lost"]);

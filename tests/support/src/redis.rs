@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::{fs, io};
 
-use super::{Client, Lab, Service, Site, Value, skip, wait_until};
+use super::{Client, Lab, SOON, Service, Site, Value, skip, wait_until};
 
 /// The permissions that the Redis documentation names for the user of a Sentinel.
 pub const SENTINEL_PERMISSIONS: &str = "allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role +publish +info \
@@ -135,6 +135,17 @@ impl Redis {
     #[track_caller]
     pub fn kill(&mut self) {
         self.process.0.take().expect("it runs").kill();
+    }
+
+    /// Sends `SHUTDOWN` with these options until it has exited. Redis refuses while it writes its first append-only file after a sync.
+    #[track_caller]
+    pub fn shut_down(&mut self, options: &[&str]) {
+        let request = [&["SHUTDOWN"], options].concat();
+        wait_until(&format!("redis {} has stopped", self.port), SOON, || {
+            self.try_call(&request);
+            !self.is_running()
+        });
+        self.kill();
     }
 
     /// SIGSTOP: it hangs with its connections open.

@@ -125,11 +125,7 @@ fn a_host_is_drained_under_writers_rebooted_and_gets_its_primaries_back() {
     assert_eq!(code, 1, "it has the last copies: {text}");
 
     for (number, group) in groups.iter_mut().enumerate() {
-        let member = &mut group.members[number % 2];
-        // It does not answer that.
-        _ = member.client().unwrap().try_call(&["SHUTDOWN", "SAVE"]);
-        wait_until("it ends", SOON, || !member.is_running());
-        member.kill();
+        group.members[number % 2].shut_down(&["SAVE"]);
     }
     writers.iter().for_each(|writer| writer.wait_more(10));
     for (number, group) in groups.iter_mut().enumerate() {

@@ -131,9 +131,7 @@ fn redis_is_upgraded_host_by_host_as_the_manual_says() {
     for (number, host) in HOSTS.into_iter().enumerate() {
         typed(&fleet, &drain.replace(" --for", " --yes --for"), host);
         let redis = &mut fleet.group.members[number];
-        redis.try_call(&["SHUTDOWN"]);
-        wait_until("Redis has stopped", SOON, || !redis.is_running());
-        redis.kill();
+        redis.shut_down(&[]);
         redis.start_with(Command::new(&newer), |_| false);
         typed(&fleet, undrain, host);
         fleet.wait_ok();
@@ -162,9 +160,7 @@ fn losses_after_detached_restart(lab: &Lab, server: &Path) -> String {
     assert!(group.members[0].call(&["SET", "key", "kept"]).is_ok());
     let replica = &mut group.members[1];
     wait_until("the replica has the key", SOON, || replica.call(&["DBSIZE"]).to_string().contains('1'));
-    replica.try_call(&["SHUTDOWN"]);
-    wait_until("Redis has stopped", SOON, || !replica.is_running());
-    replica.kill();
+    replica.shut_down(&[]);
     let file = replica.folder().join("redis.conf");
     fs::write(&file, fs::read_to_string(&file).unwrap() + "\nreplicaof 127.0.0.1 0\n").unwrap();
     replica.restart();
