@@ -125,11 +125,12 @@ impl DrainCheck<'_> {
         self.found.entry(kind).or_default().push((what.to_string(), why.to_string()));
     }
 
-    /// Returns the hosts of the members that have a second address at `host`.
-    fn first_addresses(&self, host: IpAddr) -> BTreeSet<IpAddr> {
+    /// Returns the other IP addresses of the instances at `host`. It may be chance under which of them an instance is a member.
+    fn other_addresses(&self, host: IpAddr) -> BTreeSet<IpAddr> {
         let groups = self.state.groups_on(host).into_iter().filter_map(|id| self.state.group(id));
         let aliases = groups.flat_map(|group| &group.other_addresses);
-        aliases.filter(|(alias, _)| alias.ip == host).map(|(_, member)| member.ip).collect()
+        let pairs = aliases.flat_map(|(alias, member)| [(alias.ip, member.ip), (member.ip, alias.ip)]);
+        pairs.filter(|(one, _)| *one == host).map(|(_, other)| other).collect()
     }
 
     /// Whether a host has a member that the drain would not cover.
@@ -160,9 +161,9 @@ impl DrainCheck<'_> {
             if self.state.groups_on(*host).is_empty() && nodes.is_empty() && !has_shards {
                 self.note(DrainBlockerKind::UnknownHost, host, "no instance and no node runs there");
             }
-            for first in self.first_addresses(*host) {
-                if self.leaves_instances_on(first) {
-                    self.note(DrainBlockerKind::SecondAddress, host, format!("is a second address of {first}"));
+            for other in self.other_addresses(*host) {
+                if self.leaves_instances_on(other) {
+                    self.note(DrainBlockerKind::SecondAddress, host, format!("is a second address of {other}"));
                 }
             }
         }

@@ -118,12 +118,37 @@ fn an_instance_is_the_same_at_its_second_address() {
     expect(&node, &["group", "add", "orders", &primary.address().to_string()], 0, "");
     node.wait_in_sync("orders", 0);
     let [of_primary, of_replica] = [&primary, &replica].map(|redis| format!("127.0.0.2:{}", redis.port));
-    expect(&node, &["group", "add", "twin", &of_primary], 1, "an instance of group orders under a different address");
+    // The leader records a run id, or a second address, a moment after it has seen the instance.
+    let duplicate = "an instance of group orders under a different address";
+    wait_until("the primary is recorded", SOON, || {
+        run(&node, &["group", "add", "twin", &of_primary, "--dry-run"]).1.contains(duplicate)
+    });
+    expect(&node, &["group", "add", "twin", &of_primary], 1, duplicate);
 
     expect(&node, &["maintenance", "resume"], 0, "");
     expect(&node, &["replica", "add", "orders", &of_replica], 0, "Added");
     node.wait_in_sync("orders", 1);
-    expect(&node, &["drain", "127.0.0.2", "--dry-run"], 1, "is a second address of 127.0.0.1");
+    wait_drain_refused(&node);
+}
+
+#[track_caller]
+fn wait_drain_refused(node: &Node) {
+    wait_until("a drain by the replica's second address is refused", SOON, || {
+        let (code, text) = run(node, &["drain", "127.0.0.2", "--dry-run"]);
+        code == 1 && text.contains("is a second address of 127.0.0.1")
+    });
+}
+
+#[test]
+fn a_drain_finds_the_primary_on_the_host_of_a_replica_that_is_listed_at_its_second_address() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let group = Group::start_with(&lab, "orders", 1, &["bind 127.0.0.1 127.0.0.2"]);
+    let (primary, port) = (group.members[0].address(), group.members[1].port);
+    let fleet = format!("[groups.orders]\ninstances = [\"{primary}\", \"127.0.0.2:{port}\"]\n");
+    expect(&node, &["apply", &write(&lab, "fleet.toml", &fleet), "--yes"], 0, "");
+    wait_drain_refused(&node);
+    assert_eq!(node.call(&["SENTINEL", "REPLICAS", "orders"]).items()[0].field("ip"), Some("127.0.0.2"));
 }
 
 #[test]
