@@ -138,7 +138,7 @@ pub use redis_cluster::snapshot::{NodeReachability, ObservedClusterNode, Primary
 pub use redis_cluster::{
     ClusterNodeId, ClusterWork, DesiredShardPrimary, KnownNode, KnownNodes, NodeReplacement, PromotionKind,
     RedisCluster, RedisClusterConfig, RedisClusterName, RedisClusterRecovery, ReplaceAfter, ShardLoss, ShardMove,
-    ShardMoveBackoff, ShardNumber,
+    ShardMoveBackoff, ShardNumber, StaleImport,
 };
 pub use time::{ClockReading, DAY_MS, DurationMs, Instant, Timestamp, parse_duration};
 pub use value_change::ValueChange;

@@ -216,6 +216,16 @@ pub struct ClusterWork {
     /// Shards whose primaries need a config epoch above this one, with which a dead migration target may return.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub contested_epochs: BTreeMap<ShardNumber, u64>,
+    /// Targets of a migration on Valkey that were replaced, and have not returned.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stale_imports: BTreeMap<ClusterNodeId, StaleImport>,
+}
+
+/// Slots that a replaced target may still import when it returns. They must belong to their source until then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StaleImport {
+    pub slots: Slots,
+    pub source: ShardNumber,
 }
 
 /// A primary restarted with less data and was not replaced, or it may lack keys that were migrated to it.

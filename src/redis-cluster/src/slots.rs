@@ -4,7 +4,7 @@
 //! ```text
 //! goal -> plan -> nodes join -> batch after batch -> nodes leave -> another plan, until one is empty
 //!         places  members       batches              members        progress
-//!         level                 one_slot, targets, epochs
+//!         level                 one_slot, targets, epochs, stale_imports
 //! ```
 //!
 //! The conversations that measure slots and move keys are in `conversations/redis_clusters`.
@@ -18,6 +18,7 @@ mod places;
 mod plan;
 mod progress;
 mod requests;
+mod stale_imports;
 mod targets;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -69,6 +69,7 @@ fn needs_migration_safety(work: &ClusterWork) -> bool {
     let has_target = |slots: &SlotWork| slots.batch.iter().any(|batch| batch.target.is_some());
     work.slots.iter().any(|slots| slots.options.migration.atomic || has_target(slots))
         || work.losses.values().any(|loss| !loss.slots.is_empty())
+        || !work.stale_imports.is_empty()
 }
 
 impl RedisClusterChange {

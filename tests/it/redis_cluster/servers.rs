@@ -91,6 +91,16 @@ impl Server {
         self.process.take().expect("it runs").kill();
     }
 
+    /// SIGSTOP.
+    pub(super) fn freeze(&mut self) {
+        self.process.as_mut().expect("it runs").freeze();
+    }
+
+    /// SIGCONT.
+    pub(super) fn thaw(&mut self) {
+        self.process.as_mut().expect("it runs").thaw();
+    }
+
     /// Dies as the target of a migration can: with a new epoch on its disk that no other node has heard of. Returns that epoch.
     pub(super) fn die_with_unannounced_epoch(&mut self) -> usize {
         let mut stream = TcpStream::connect(self.address).unwrap();

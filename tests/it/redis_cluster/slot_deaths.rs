@@ -1,23 +1,32 @@
 //! Slots go on moving when the leader, the giver, the taker or a replica dies in the middle.
 
+use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, number_from_environment, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, SOON, number_from_environment, release, wait_until};
 
 use super::resharding::{LISTS, RESHARD, assert_close, two_large_slots, wait_for_keys};
 use super::servers::Server;
 use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
 
+/// What `cfgserver maintenance` says while slots wait for a dead target.
+const WAITS_FOR_TARGET: &str = "failed while it imported slots";
+
 #[track_caller]
 pub(super) fn wait_for_the_end(node: &Node) {
+    wait_for_maintenance(node, |code, _| code == 0);
+}
+
+/// Waits until the exit code and the output of `cfgserver maintenance` are as expected. The work must not be given up.
+#[track_caller]
+fn wait_for_maintenance(node: &Node, is_expected: impl Fn(i32, &str) -> bool) {
     let deadline = cfgserver_test_support::now() + 2 * FAILOVER;
-    while run(node, &["maintenance"]).0 != 0 {
-        assert!(
-            cfgserver_test_support::now() < deadline,
-            "{}{}",
-            run(node, &["maintenance"]).1,
-            run(node, &["status", NAME]).1
-        );
+    loop {
+        let (code, text) = run(node, &["maintenance"]);
+        if is_expected(code, &text) {
+            break;
+        }
+        assert!(cfgserver_test_support::now() < deadline, "{text}{}", run(node, &["status", NAME]).1);
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(status(node)["halted"], "");
@@ -27,7 +36,7 @@ pub(super) fn wait_for_the_end(node: &Node) {
 #[test]
 fn no_key_is_written_twice_when_the_giver_dies_half_way() {
     let Some(lab) = Lab::open() else { return };
-    let (mut shards, tags) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
+    let (mut shards, tags) = two_large_slots(&lab, Path::new("redis-server"), &[]);
     let lists = |tag| Vec::from_iter((0..100).map(|number| format!("{tag}list:{number}")));
     let (node, writers) = (watcher(&lab, &shards, ""), Writers::of(&shards, tags.iter().map(lists).collect()));
     expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
@@ -43,7 +52,7 @@ fn no_key_is_written_twice_when_the_giver_dies_half_way() {
 #[test]
 fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
     let Some(lab) = Lab::open() else { return };
-    let (mut shards, _) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
+    let (mut shards, _) = two_large_slots(&lab, Path::new("redis-server"), &[]);
     // A node with the highest epoch takes no new one.
     shards.servers[0].call(&["CLUSTER", "BUMPEPOCH"]);
     let current = format!("cluster_current_epoch:{}\r", shards.servers[0].epoch());
@@ -64,12 +73,68 @@ fn a_target_that_dies_with_an_unannounced_epoch_returns_as_a_replica() {
     assert_eq!(shards.keys(), keys);
 }
 
+/// Begins to move a large slot on Valkey, and kills the target while keys arrive. Returns the place of the target too.
+fn kill_valkey_target(lab: &Lab, valkey: &Path) -> (Shards, Node, usize) {
+    let (mut shards, _) = two_large_slots(lab, valkey, &[]);
+    let node = watcher(lab, &shards, "");
+    expect(&node, &[&RESHARD[..], &["--no-wait", "--rate", "2mb"]].concat(), 0, "");
+    let target = wait_for_keys(&shards);
+    shards.servers[target].kill();
+    (shards, node, target)
+}
+
+/// Restarts a server so that it hears from the first shard's primary before any other server.
+fn restart_near_source(shards: &mut Shards, place: usize) {
+    let others = (1..shards.servers.len()).filter(|other| *other != place);
+    for other in others.clone() {
+        shards.servers[other].freeze();
+    }
+    let server = &mut shards.servers[place];
+    server.restart();
+    wait_until("it has heard from the source", SOON, || {
+        server.says(&["CLUSTER", "INFO"], "cluster_stats_messages_pong_received")
+    });
+    for other in others {
+        shards.servers[other].thaw();
+    }
+}
+
+/// It would take the slot that its `nodes.conf` still imports, under an epoch that also wins its former slots back.
+#[test]
+fn a_replaced_valkey_target_returns_as_a_replica() {
+    let Some((lab, valkey)) = Lab::open().zip(release("valkey-9")) else { return };
+    let (mut shards, node, target) = kill_valkey_target(&lab, &valkey);
+    wait_for_maintenance(&node, |_, text| text.contains(WAITS_FOR_TARGET));
+    shards.wait_closed(40_000);
+    restart_near_source(&mut shards, target);
+    wait_for_the_end(&node);
+    wait_until("it replicates its successor", FAILOVER, || shards.servers[target].copies(&shards.servers[target + 1]));
+    shards.wait_closed(40_000);
+    assert_eq!(shards.keys().into_iter().max(), Some(20_000));
+}
+
+/// The right result is that all keys are kept. But cancelled work moves no slot back to its source.
+#[test]
+#[ignore = "scripts/test --all"]
+fn expected_failure_a_replaced_valkey_target_wins_its_slots_back_after_a_cancel() {
+    let Some((lab, valkey)) = Lab::open().zip(release("valkey-9")) else { return };
+    let (mut shards, node, target) = kill_valkey_target(&lab, &valkey);
+    // No election comes before the cancel.
+    shards.servers[target + 1].freeze();
+    expect(&node, &["maintenance", "cancel", NAME], 0, "");
+    shards.servers[target + 1].thaw();
+    wait_until("the work ends", 2 * FAILOVER, || status(&node)["halted"] != "");
+    shards.wait_closed(40_000);
+    restart_near_source(&mut shards, target);
+    shards.wait_closed(20_000);
+}
+
 /// Before Redis 7.2, gossip never corrects that replica, and its promotion deletes the slot's keys.
 #[test]
 fn a_replica_that_missed_a_migration_does_not_take_the_slot_back() {
     const KEY_OF_SLOT_0: &str = "06S";
     let Some(lab) = Lab::open() else { return };
-    let mut shards = Shards::start(&lab, std::path::Path::new("redis-server"), Shards::THREE, &[]);
+    let mut shards = Shards::start(&lab, Path::new("redis-server"), Shards::THREE, &[]);
     let (source, target) = (&shards.servers[0], &shards.servers[2]);
     target.call(&["CLUSTER", "SETSLOT", "0", "IMPORTING", &source.id()]);
     target.call(&["CLUSTER", "SETSLOT", "0", "NODE", &target.id()]);
@@ -131,10 +196,11 @@ fn changes_go_on_after_a_death_in_each() {
                 }
                 victim => {
                     shards.servers[victim].kill();
-                    wait_for_the_end(&cluster.nodes[0]);
+                    wait_for_maintenance(&cluster.nodes[0], |code, text| code == 0 || text.contains(WAITS_FOR_TARGET));
                     // Without its data it must not come back as a primary.
                     wait_until("its replica has taken over", FAILOVER, || shards.owners().count() == 3);
                     shards.servers[victim].restart();
+                    wait_for_the_end(&cluster.nodes[0]);
                 }
             }
             wait_well(&cluster.nodes[0], 6);

@@ -6,7 +6,7 @@ use cfgserver_model::{
     SlotGoal, SlotWork,
 };
 
-use super::{PlannedSlots, SlotJob, batches, epochs, members};
+use super::{PlannedSlots, SlotJob, batches, epochs, members, stale_imports};
 use crate::{ClusterDecision, ClusterInput, ClusterOrder, OrderKind};
 
 /// Maximum number of plans for one goal.
@@ -60,8 +60,14 @@ pub(crate) fn next(input: &ClusterInput<'_>) -> ClusterDecision {
     if let Some(why) = input.instability() {
         return ClusterDecision::Blocked(why);
     }
-    if let Some(first) = slots.plan.moves.first() {
-        return batches::begin(input, slots, first);
+    if let Some(decision) = stale_imports::move_back(input, slots) {
+        return decision;
+    }
+    if let Some(first) = stale_imports::first_free_move(input, slots) {
+        return batches::begin(input, slots, &first);
+    }
+    if let Some(why) = stale_imports::blocker(input, slots) {
+        return ClusterDecision::Blocked(why);
     }
     match members::leave(input, slots) {
         ClusterDecision::Idle => ClusterDecision::job(SlotJob::Plan),
@@ -116,6 +122,8 @@ pub fn adopt_slot_plan(input: &ClusterInput<'_>, planned: PlannedSlots) -> Clust
 /// Updates the plan to match the nodes, and ends work of which nothing is left.
 pub(crate) fn drop_ended(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     members::note_absent(input, work);
+    // This comes first, because `epochs` points the batch at the target's successor.
+    stale_imports::update(input, work);
     epochs::update(input, work);
     let Some(mut slots) = work.slots.take_if(|slots| slots.batch.is_none()) else {
         return;

@@ -2,7 +2,7 @@
 
 use cfgserver_model::{
     AofState, AtomicMigration, BalanceMetric, ClusterShape, Lineage, LoadedKeys, ReplicaLine, Role, ServerRelease,
-    SlotGoal, SlotOptions, SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
+    SlotGoal, SlotMove, SlotOptions, SlotRoute, SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
 };
 
 use super::level::{AIM_PERCENT, SlotOwners};
@@ -330,6 +330,35 @@ fn replace_target(bench: &mut MockCluster) {
     step(bench);
 }
 
+/// The target is replaced on this release, and the batch is completed. Returns the slots of the batch.
+fn complete_without_target(bench: &mut MockCluster, version: &ServerRelease) -> Slots {
+    release(bench, version);
+    replace_target(bench);
+    bump(bench, 1);
+    bump(bench, 5);
+    complete_batch(bench, 1, 5)
+}
+
+fn complete_batch(bench: &mut MockCluster, from: u8, to: u8) -> Slots {
+    let moved = bench.cluster().work.slots.as_ref().unwrap().batch.clone().unwrap().slots;
+    bench.update_all_views(from, |line| line.slots = line.slots.without(&moved));
+    bench.update_all_views(to, |line| line.slots = Slots::union([&line.slots, &moved]));
+    bench.poll();
+    let work = bench.scene().work_with(|work| work.finish(&moved, &moved));
+    bench.put_work(work);
+    moved
+}
+
+/// The slots of the replaced target have moved back, and only they are planned to move again.
+fn hold_slots(bench: &mut MockCluster) {
+    let slots = complete_without_target(bench, &ServerRelease::valkey("9.0.0"));
+    step(bench);
+    assert_eq!(complete_batch(bench, 5, 1), slots);
+    let route = SlotRoute { from: 1, to: id(5) };
+    let work = bench.scene().work_with(|work| work.plan.moves = vec![SlotMove { route, slots, bytes: 1 }]);
+    bench.put_work(work);
+}
+
 fn silence_target(bench: &mut MockCluster, ms: u64) {
     work(bench, 2);
     bench.end_process(2);
@@ -395,6 +424,10 @@ const STEPS: &[ClusterTestCase] = &[
     ("epochs are raised after a cancel too", |b| { replace_target(b); cancel(b) }, "record; 1 CLUSTER BUMPEPOCH"),
     ("but not while nodes have different ones", |b| { replace_target(b); b.answers(3).info.current_epoch -= 1 }, "keys"),
     ("nor during an atomic migration", |b| { replace_target(b); b.answers(3).is_migrating = true }, "keys"),
+    ("Valkey's replaced target may still import the slots", hold_slots, "wait: h2:7002 failed while it imported slots .. redis-cluster replace h2:7002"),
+    ("until it is a replica", |b| { hold_slots(b); b.revive(2); b.make_replica(2, 5); step(b); }, "begin .."),
+    ("or is forgotten", |b| { hold_slots(b); b.forget(2); b.set_record([1, 3, 4, 5, 6]); step(b); }, "begin .."),
+    ("Redis takes no slot by itself", |b| { complete_without_target(b, &ServerRelease::redis("8.4.0")); assert!(b.cluster().work.stale_imports.is_empty()) }, "begin .."),
     ("a replica has missed a migration", |b| miss_migration(b, 1), "record; 1 CLUSTER BUMPEPOCH"),
     ("it will believe an owner with a higher epoch", |b| { work(b, 2); miss_migration(b, 3) }, "keys"),
     ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),

@@ -6,7 +6,7 @@ use cfgserver_model::{
     AbortedSlotWork, BalanceMetric, ClusterNodeId, ClusterShape, ClusterWork, DesiredShardPrimary, GroupMode,
     JoiningNode, KnownNode, KnownNodes, MigrationOptions, NodeReplacement, PromotionKind, RedisCluster,
     RedisClusterConfig, RedisClusterRecovery, ReplaceAfter, Setting, ShardLoss, ShardMove, ShardMoveBackoff, SlotBatch,
-    SlotGoal, SlotMove, SlotOptions, SlotPlan, SlotRoute, SlotWork, SlotWorkAbort, Slots, Timestamp,
+    SlotGoal, SlotMove, SlotOptions, SlotPlan, SlotRoute, SlotWork, SlotWorkAbort, Slots, StaleImport, Timestamp,
 };
 use cfgserver_protocol::{ClusterAction, ClusterRequest, FleetRequest, MissingReport, PlannedRequest};
 use cfgserver_state::{AppliedRedisCluster, Command, FleetChange, PlannedWorkChange, RedisClusterChange, State};
@@ -149,6 +149,7 @@ fn with_migration_safety() -> (RedisClusterConfig, ClusterWork) {
     config.migration.atomic = true;
     work.losses.get_mut(&1).unwrap().slots = Slots::of([7]);
     work.slots.as_mut().unwrap().batch.as_mut().unwrap().target = Some(run_id('c'));
+    work.stale_imports.insert(id("2"), StaleImport { slots: Slots::of([7]), source: 1 });
     (config, work)
 }
 
