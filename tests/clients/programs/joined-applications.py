@@ -20,14 +20,14 @@ django.setup()
 from django.contrib.sessions.backends.cache import SessionStore  # noqa: E402
 from django.core.cache.backends.redis import RedisCache  # noqa: E402
 
-STRATEGIES = (
-    limits.strategies.FixedWindowRateLimiter,
-    limits.strategies.MovingWindowRateLimiter,
-    limits.strategies.SlidingWindowCounterRateLimiter,
-)
 USERS = 10
 # Each region sends at most 7 hits a second for a user, so that none may ever be refused.
-GENEROUS = limits.parse("50/second")
+STRATEGIES = {
+    limits.strategies.FixedWindowRateLimiter: limits.parse("50/second"),
+    # The hits of the whole partition must fit: the known limits say why.
+    limits.strategies.MovingWindowRateLimiter: limits.parse("500/second"),
+    limits.strategies.SlidingWindowCounterRateLimiter: limits.parse("50/second"),
+}
 PAUSE_S = 1 / 7
 
 cache: RedisCache
@@ -76,7 +76,8 @@ def browse() -> None:
             time.sleep(PAUSE_S / USERS)
             for number, limiter in enumerate(limiters):
                 try:
-                    counts["allowed" if limiter.hit(GENEROUS, str(number), str(user)) else type(limiter).__name__] += 1
+                    is_allowed = limiter.hit(STRATEGIES[type(limiter)], str(number), str(user))
+                    counts["allowed" if is_allowed else type(limiter).__name__] += 1
                 except redis.RedisError:
                     break
 

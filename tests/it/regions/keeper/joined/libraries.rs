@@ -100,3 +100,16 @@ pub(super) fn limits_and_django(lab: &Lab, server: &Path) {
     regions.expect(&["joined", "carts", "--flush", "--yes"], 0, "Flushed");
     expect_in_both(&mut apps, "cache.get('page')", &Value::Null);
 }
+
+/// The right result is `old`. A moving window of five hits is full if its fifth entry is recent, so `limits` refuses the next hit.
+#[test]
+fn expected_failure_old_hits_of_the_other_region_fill_a_moving_window() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.cut();
+    regions.call(NJ, &["LPUSH", "window", "old", "old", "old", "old"]);
+    regions.call(BJ, &["LPUSH", "window", "recent"]);
+    regions.mend();
+    regions.wait_equal();
+    assert_eq!(regions.call(BJ, &["LINDEX", "window", "4"]).text(), "recent");
+}
