@@ -7,7 +7,7 @@ use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
 
 /// Expected failures of the simulator `groups`: the name of the case in the known limits, a seed, and how that seed fails.
-const FAILING_SEEDS: [(&str, u64, &str); 11] = [
+const FAILING_SEEDS: [(&str, u64, &str); 16] = [
     // With `identity strict` and without `CONFIG`, a whole group restarts in its former roles. All members are quarantined, so nothing is reported.
     ("strict-identity-with-unsaved-roles", 1_862, "the last copy on a disk is kept"),
     // A primary before Redis 7.0 is flushed, cut off before its replica hears of that, and restarts while no node leads. With so few keys it
@@ -29,6 +29,15 @@ const FAILING_SEEDS: [(&str, u64, &str); 11] = [
     ("strict-identity-and-a-restarted-successor", 6_572, "the writes of A0 are held back"),
     // A primary crashes twice while the nodes are partitioned. `master-reboot-down-after-period` replaces it, although it has returned with more.
     ("reboot-period-and-a-lagging-replica", 9_027, "the last copy on a disk is kept"),
+    // Before Redis 7.0, a primary restarts empty while its replicas are cut off, and restarts again with its new files.
+    ("emptied-primary-restarts-again", 1_089, "the last copy on a disk is kept"),
+    // Before Redis 7.0, replicas resync from a restarted primary before a leader has seen their data.
+    ("resync-before-the-comparison", 1_454, "the last copy on a disk is kept"),
+    ("resync-before-the-comparison", 3_474, "the last copy on a disk is kept"),
+    // Before Redis 7.0, a primary's snapshot has a write that had not reached the replicas.
+    ("last-write-only-in-a-snapshot", 4_602, "the last copy is not overwritten"),
+    // The recorded primary crashes after an operator has pointed it at a replica that was promoted by hand.
+    ("crash-after-a-promotion-by-hand", 3_284, "old data is not promoted before the wait is over"),
 ];
 
 /// The same for the simulator of workloads.
@@ -39,11 +48,19 @@ const FAILING_WORKLOAD_SEEDS: [(&str, u64, &str); 1] = [
 ];
 
 /// The same for the simulator of confirmed writes.
-const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 2] = [
+const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 9] = [
     // A power cut takes the last seconds from the primary's append-only file, in which workers have drained a queue. The file has far
     // more keys than the group, like one that was repaired.
     ("power-cut-undoes-deletions", 459, "is held"),
+    ("power-cut-undoes-deletions", 887, "is held"),
     ("power-cut-undoes-deletions", 1_019, "is held"),
+    ("power-cut-undoes-deletions", 2_760, "is held"),
+    ("power-cut-undoes-deletions", 3_222, "is held"),
+    ("power-cut-undoes-deletions", 4_077, "is held"),
+    ("power-cut-undoes-deletions", 4_352, "is held"),
+    // A replaced primary returns with more keys than its group has, because workers have drained a queue.
+    ("queue-drained-after-a-failover", 2_583, "is held"),
+    ("queue-drained-after-a-failover", 3_371, "is held"),
 ];
 
 /// The same for the simulator of merges.
