@@ -37,7 +37,7 @@ use crate::runner::{Run, Simulator};
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "redis_clusters",
     command: "scripts/sim --redis-clusters",
-    regression_seeds: &[461_771_026_000_000_058, 4_137_482_796_000_000_042, 81, 254, 685],
+    regression_seeds: &[461_771_026_000_000_058, 4_137_482_796_000_000_042, 81, 87, 116, 254, 685],
     seeds: 20,
     goals: || GOALS.to_vec(),
     rare_goals: &[],

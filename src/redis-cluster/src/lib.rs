@@ -51,7 +51,8 @@ pub use sightings::{ClusterSightings, NodePollError, ObservedClusters};
 pub use slots::{
     BIG_KEY_BYTES, NodeSlotView, PlannedSlots, SetSlot, SlotFindings, SlotIntent, SlotJob, SlotStep, adopt_slot_plan,
     big_key_bytes, eventual_owner, eviction_blocker, format_blocker, free_memory, memory_blocker, needs_sizes,
-    next_slot_step, plan_bootstrap, plan_slots, primary_for, record_batch_failure, roll_back_batch, unsettled_slots,
+    next_slot_step, plan_bootstrap, plan_slots, primary_for, record_batch_failure, renewed_pause, roll_back_batch,
+    unsettled_slots,
 };
 pub use snapshot::{NODE_QUERY_TIMEOUT_MS, build_snapshot, known_nodes};
 pub use spares::{UNREAD_USERS, choose_spare, settings_warning, spare_blocker};

@@ -24,7 +24,7 @@ mod targets;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-pub use batches::{BIG_KEY_BYTES, SlotJob, big_key_bytes, record_batch_failure, roll_back_batch};
+pub use batches::{BIG_KEY_BYTES, SlotJob, big_key_bytes, record_batch_failure, renewed_pause, roll_back_batch};
 pub(super) use batches::{continue_batch, holding_work};
 pub(super) use epochs::raise_epoch;
 pub use one_slot::{NodeSlotView, SetSlot, SlotIntent, SlotStep, eventual_owner, next_slot_step};

@@ -32,6 +32,8 @@ const ATOMIC_ADVICE: &str = "If the nodes replicate as a dedicated user (masteru
 const SLOW_POLL_MS: DurationMs = crate::NODE_QUERY_TIMEOUT_MS + 200;
 /// How long slots that another program opened are left to it.
 const OPEN_MS: DurationMs = 2_000;
+/// For how long after its promotion a successor's pause is renewed. Work that is blocked must not stop a shard's writes for good.
+const RENEWED_MS: DurationMs = 10_000;
 
 /// A step that needs further queries beyond the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,6 +205,18 @@ fn hold_writes(input: &ClusterInput<'_>, end: &ObservedClusterNode) -> Option<Cl
         }
     }
     Some(ClusterDecision::record_and_order(work?, orders))
+}
+
+/// Returns the order that keeps the writes of a promoted replica paused, whatever else the leader does in this turn.
+///
+/// Several turns can pass between the election and the next job, and each of them waits for the dead host.
+pub fn renewed_pause(input: &ClusterInput<'_>) -> Option<ClusterOrder> {
+    let batch = input.cluster.work.slots.as_ref()?.batch.as_ref().filter(|batch| batch.holds_writes)?;
+    ends_of(input.snapshot, batch.route.as_ref()?).into_iter().flatten().find_map(|end| {
+        let report = end.report().filter(|_| end.role_ms < RENEWED_MS && input.orders_blocker().is_none())?;
+        holding_work(input, end.shard?, &report.instance_info)?;
+        Some(ClusterOrder::new(end.address, report, OrderKind::HoldWrites(OrderKind::HOLD_MS)))
+    })
 }
 
 /// Whether the peers of a primary flag it about now, if its host has died. The election can then be over before the next snapshot.

@@ -7,7 +7,8 @@ use cfgserver_model::{
 
 use super::level::{AIM_PERCENT, SlotOwners};
 use super::{
-    NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots, unsettled_slots,
+    NodeSlotView, SlotIntent, SlotJob, SlotStep, adopt_slot_plan, next_slot_step, plan_slots, renewed_pause,
+    unsettled_slots,
 };
 use crate::testing::{ClusterTestCase, MockCluster, at, check, id};
 use crate::{ClusterDecision, next_step};
@@ -468,4 +469,33 @@ const STEPS: &[ClusterTestCase] = &[
 #[test]
 fn work_on_slots_takes_one_step_after_the_other() {
     check(STEPS, step);
+}
+
+/// The source dies, its replica is paused, and is elected.
+fn elect_paused_replica(bench: &mut MockCluster) {
+    work(bench, 2);
+    bench.kill(1);
+    step(bench);
+    assert_eq!(step(bench), "record; 4 CLIENT PAUSE 3000 WRITE");
+    bench.promote(4, 1);
+    bench.poll();
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_successor_stays_paused_until_the_slots_are_in_order() {
+    let release_writes = |bench: &mut MockCluster| {
+        elect_paused_replica(bench);
+        bench.put_work(bench.scene().work_with(|work| work.batch.as_mut().unwrap().holds_writes = false));
+    };
+    let cases: &[ClusterTestCase] = &[
+        ("no primary has died", |b| work(b, 2), "none"),
+        ("it was elected", elect_paused_replica, "7004 CLIENT PAUSE 3000 WRITE"),
+        ("the slots are in order", release_writes, "none"),
+        ("the work is blocked for long", |b| { elect_paused_replica(b); b.advance(10_000) }, "none"),
+    ];
+    check(cases, |bench| {
+        bench.poll();
+        renewed_pause(&bench.scene()).map_or("none".to_owned(), |order| format!("{} {}", order.address.port, order.kind))
+    });
 }

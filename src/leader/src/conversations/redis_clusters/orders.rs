@@ -38,7 +38,16 @@ fn of_words(words: Vec<String>) -> Request {
     words.into_iter().map(Bytes::from).collect()
 }
 
-impl StepOrders<'_> {
+impl<'a> StepOrders<'a> {
+    pub(super) fn new(
+        context: &'a dyn LeaderContext,
+        term: Term,
+        cluster: &'a RedisCluster,
+        config: &'a GroupConfig,
+    ) -> Self {
+        Self { context, term, cluster, config, planned_at: context.now(), was_sent: AtomicBool::new(false) }
+    }
+
     fn login(&self, address: Address) -> InstanceConnectInfo {
         InstanceConnectInfo::new(address, self.config)
     }

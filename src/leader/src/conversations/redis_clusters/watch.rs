@@ -2,7 +2,6 @@
 //! work.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cfgserver_model::{
@@ -11,6 +10,7 @@ use cfgserver_model::{
 };
 use cfgserver_redis_cluster::{
     ClusterDecision, ClusterInput, ClusterOrder, ClusterSightings, ClusterStep, OrderKind, known_nodes, next_step,
+    renewed_pause,
 };
 use cfgserver_state::{Command, RedisClusterChange, State};
 
@@ -199,6 +199,14 @@ impl ClusterWatch {
         (state, cluster): (&State, &RedisCluster),
         picture: &RedisClusterSnapshot,
     ) -> DurationMs {
+        let input = step_input(context, state, cluster, picture);
+        if let Some(pause) = renewed_pause(&input) {
+            let (orders, pause) = (StepOrders::new(context, term, cluster, &self.questions.config), [pause]);
+            if orders.blocker(&pause).await.is_none() {
+                // A failure is logged, and the next turn sends the order again.
+                orders.send_all(&pause).await;
+            }
+        }
         let nodes = known_nodes(cluster, picture);
         if nodes != cluster.nodes {
             let on = cluster.version;
@@ -206,7 +214,6 @@ impl ClusterWatch {
             return if is_done { MOVING_MS } else { CALM_MS };
         }
         let was_ordered = self.ordered.is_some() && self.ordered == cluster.work.moving;
-        let input = step_input(context, state, cluster, picture);
         let next = next_step(&input, was_ordered);
         let moves_on = matches!(next, ClusterDecision::InProgress(_));
         let waits = match next {
@@ -254,14 +261,7 @@ impl ClusterWatch {
             return Err(last.fault.clone().or_else(given).unwrap_or_default());
         }
         let config = self.questions.config.clone();
-        let mut orders = StepOrders {
-            context,
-            term,
-            cluster,
-            config: &config,
-            planned_at: context.now(),
-            was_sent: AtomicBool::new(false),
-        };
+        let mut orders = StepOrders::new(context, term, cluster, &config);
         let mut fault = orders.blocker(&step.orders).await;
         let committed;
         if let Some(work) = step.work.filter(|work| fault.is_none() && **work != cluster.work) {
