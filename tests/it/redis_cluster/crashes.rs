@@ -6,7 +6,7 @@ use cfgserver_test_support::{FAILOVER, Lab, Node, wait_until};
 
 use super::resharding::{RESHARD, two_large_slots, wait_for_keys};
 use super::servers::DEFAULT_TIMEOUT;
-use super::slot_deaths::wait_for_the_end;
+use super::slot_deaths::{wait_for_free_slots, wait_for_the_end};
 use super::{NAME, Shards, expect, wait_finding, wait_status, watcher, with_each_release};
 
 const KEYS: usize = 40_000;
@@ -66,7 +66,7 @@ fn keys_are_put_back_when_the_target_dies_while_its_replica_lags() {
         let replica = &shards.servers[target + 1];
         wait_until("the link ends", FAILOVER, || !replica.says(&["INFO", "replication"], "master_link_status:up"));
         replica.call(&["CLIENT", "UNPAUSE"]);
-        wait_for_the_end(&node);
+        wait_for_free_slots(&node);
         shards.wait_closed(KEYS);
         expect(&node, &["lost"], 0, "No lost writes");
     });

@@ -10,7 +10,7 @@ use cfgserver_test_support::{FAILOVER, Lab, now, number_from_environment, wait_u
 
 use super::resharding::RESHARD;
 use super::servers::DEFAULT_TIMEOUT;
-use super::slot_deaths::wait_for_the_end;
+use super::slot_deaths::wait_for_free_slots;
 use super::writers::Writer;
 use super::{Shards, Writers, expect, programs, run, watcher};
 
@@ -96,7 +96,7 @@ fn crash_once(lab: &Lab, program: &Path, seed: u64) {
             std::thread::sleep(Duration::from_millis(100));
             shards.servers[victim].restart();
         }
-        wait_for_the_end(&node);
+        wait_for_free_slots(&node);
         is_over.store(true, Ordering::Relaxed);
         (deleting.join().expect("the deletions succeed"), unsafe_times)
     });

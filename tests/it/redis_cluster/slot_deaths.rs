@@ -17,6 +17,12 @@ pub(super) fn wait_for_the_end(node: &Node) {
     wait_for_maintenance(node, |code, _| code == 0);
 }
 
+/// Waits until all slots have moved that can move while an instance is down. On Valkey, those of a dead target wait for it.
+#[track_caller]
+pub(super) fn wait_for_free_slots(node: &Node) {
+    wait_for_maintenance(node, |code, text| code == 0 || text.contains(WAITS_FOR_TARGET));
+}
+
 /// Waits until the exit code and the output of `cfgserver maintenance` are as expected. The work must not be given up.
 #[track_caller]
 fn wait_for_maintenance(node: &Node, is_expected: impl Fn(i32, &str) -> bool) {
@@ -196,7 +202,7 @@ fn changes_go_on_after_a_death_in_each() {
                 }
                 victim => {
                     shards.servers[victim].kill();
-                    wait_for_maintenance(&cluster.nodes[0], |code, text| code == 0 || text.contains(WAITS_FOR_TARGET));
+                    wait_for_free_slots(&cluster.nodes[0]);
                     // Without its data it must not come back as a primary.
                     wait_until("its replica has taken over", FAILOVER, || shards.owners().count() == 3);
                     shards.servers[victim].restart();
