@@ -213,7 +213,10 @@ fn hold_writes(input: &ClusterInput<'_>, end: &ObservedClusterNode) -> Option<Cl
 pub fn renewed_pause(input: &ClusterInput<'_>) -> Option<ClusterOrder> {
     let batch = input.cluster.work.slots.as_ref()?.batch.as_ref().filter(|batch| batch.holds_writes)?;
     ends_of(input.snapshot, batch.route.as_ref()?).into_iter().flatten().find_map(|end| {
-        let report = end.report().filter(|_| end.role_ms < RENEWED_MS && input.orders_blocker().is_none())?;
+        if end.role_ms >= RENEWED_MS || input.orders_blocker().is_some() {
+            return None;
+        }
+        let report = end.report()?;
         holding_work(input, end.shard?, &report.instance_info)?;
         Some(ClusterOrder::new(end.address, report, OrderKind::HoldWrites(OrderKind::HOLD_MS)))
     })

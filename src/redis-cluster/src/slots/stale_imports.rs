@@ -16,7 +16,8 @@ use crate::{ClusterDecision, ClusterInput};
 pub(super) fn update(input: &ClusterInput<'_>, work: &mut ClusterWork) {
     let picture = input.snapshot;
     if let Some(batch) = work.slots.as_ref().and_then(|slots| slots.batch.as_ref())
-        && let Some(route) = batch.route.as_ref().filter(|_| !batch.is_atomic)
+        && !batch.is_atomic
+        && let Some(route) = &batch.route
         && let Some((_, successor)) = primary_for(picture, &route.to).filter(|(id, _)| **id != route.to)
         && successor.info().is_some_and(|info| info.release.replicates_open_slots())
         && input.state.header().level >= MIGRATION_SAFETY_LEVEL
@@ -39,9 +40,12 @@ fn held_slots(work: &ClusterWork) -> Slots {
 
 /// Begins to migrate slots back to their source, unless the work is ending.
 pub(super) fn move_back(input: &ClusterInput<'_>, work: &SlotWork) -> Option<ClusterDecision> {
+    if work.ends.is_some() {
+        return None;
+    }
     let picture = input.snapshot;
     let pinned = work.pinned.as_ref().map(|(slots, _)| slots.clone()).unwrap_or_default();
-    let back = input.cluster.work.stale_imports.values().filter(|_| work.ends.is_none()).find_map(|import| {
+    let back = input.cluster.work.stale_imports.values().find_map(|import| {
         let (to, source) = picture.primary(import.source)?;
         let away = import.slots.without(&source.slots).without(&pinned);
         let first = away.first()?;

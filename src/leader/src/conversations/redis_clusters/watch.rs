@@ -201,7 +201,8 @@ impl ClusterWatch {
     ) -> DurationMs {
         let input = step_input(context, state, cluster, picture);
         if let Some(pause) = renewed_pause(&input) {
-            let (orders, pause) = (StepOrders::new(context, term, cluster, &self.questions.config), [pause]);
+            let orders = StepOrders::new(context, term, cluster, &self.questions.config);
+            let pause = [pause];
             if orders.blocker(&pause).await.is_none() {
                 // A failure is logged, and the next turn sends the order again.
                 orders.send_all(&pause).await;
