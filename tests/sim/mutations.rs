@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use cfgserver_model::defects::{Mutation, enable_only};
 
+use crate::faults::HISTORIES;
 use crate::record::Story;
-use crate::runner::{Simulator, first_failure};
+use crate::runner::{History, Simulator, first_failure};
 
 /// How many seeds are run with and without a mutation, to compare their digests.
 const DIGEST_SEEDS: u64 = 20;
@@ -90,8 +91,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
         ) => (simulator == Kind::Joined).then_some(20_000),
         (
             _,
-            Mutation::LoweredWithoutCommit
-            | Mutation::MinimumNeverLowered
+            Mutation::MinimumNeverLowered
             | Mutation::ConfirmerNotRecorded
             | Mutation::TrustedTooEarly
             | Mutation::LonePrimaryReplaced
@@ -108,6 +108,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
         (_, Mutation::DiskNotAwaited | Mutation::SurplusOverwritten | Mutation::ReplicasLeftExposed) => {
             (simulator == Kind::Workloads).then_some(3_000)
         }
+        (_, Mutation::LoweredWithoutCommit) => (simulator == Kind::ConfirmedWrites).then_some(1),
         (_, Mutation::CandidateNotFenced) => (simulator == Kind::ConfirmedWrites).then_some(20_000),
         (_, Mutation::MergeWithoutPurge | Mutation::MergeKeepsDeletedKeys | Mutation::MergeWithoutReplicas) => {
             (simulator == Kind::Merges).then_some(100)
@@ -177,6 +178,14 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
         (Kind::Full, Mutation::EventBeforeCommit) => Some(50),
         (Kind::Full, Mutation::EmptyNodeFounds) => Some(500),
         (Kind::Full, _) => None,
+    }
+}
+
+/// The scripted history that shows a defect whose circumstances the seeds hardly ever produce. Its timings then count as the seeds.
+fn history_for(mutation: Mutation) -> Option<&'static History> {
+    match mutation {
+        Mutation::LoweredWithoutCommit => HISTORIES.iter().find(|history| history.name == "lone-primary-cut-off"),
+        _ => None,
     }
 }
 
@@ -256,6 +265,9 @@ fn passes_with_other_digest(simulator: &Simulator, mutation: Mutation, seed: u64
 }
 
 fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {
+    let scripted =
+        history_for(mutation).map(|history| Simulator { name: history.name, run: history.run, ..*simulator });
+    let simulator = scripted.as_ref().unwrap_or(simulator);
     let caught = catch(simulator, mutation, limit);
     let (mutation, simulator) = (format!("{mutation:?}"), simulator.name);
     let (seed, why) = match &caught {

@@ -40,6 +40,14 @@ pub(crate) const HISTORIES: &[History] = &[
         },
     },
     History {
+        name: "only-a-removed-replica-confirms",
+        fails_with: Some("confirmed writes survive"),
+        run: |timing, story| {
+            let settings = Settings { confirming: 1, mode: Mode::Inside, ..group(2) };
+            play(settings, timing, story, removed_replica_confirms)
+        },
+    },
+    History {
         name: "primary-restarts-before-its-fence-is-saved",
         fails_with: Some("confirmed writes survive"),
         run: |timing, story| {
@@ -93,6 +101,14 @@ pub(crate) const HISTORIES: &[History] = &[
         name: "primary-replaced-while-it-hangs",
         fails_with: None,
         run: |timing, story| play(with_defaults(group(1)), timing, story, primary_hangs),
+    },
+    History {
+        name: "lone-primary-cut-off",
+        fails_with: None,
+        run: |timing, story| {
+            let settings = Settings { confirming: 1, mode: Mode::Inside, ..group(1) };
+            play(settings, timing, story, lone_primary_is_cut_off)
+        },
     },
 ];
 
@@ -212,6 +228,25 @@ fn joining_replica_confirms(world: &mut Simulation) -> Outcome {
     Ok(())
 }
 
+/// A replica is removed, and is cut off with the primary before the leader has detached it. It alone confirms the primary's last
+/// writes, and the primary restarts empty.
+fn removed_replica_confirms(world: &mut Simulation) -> Outcome {
+    world.wait(3_000)?;
+    world.admin_wants("CFG CHANGES RESUME".to_owned());
+    world.wait(3_000)?;
+    let removed = world.core.fleet.servers[A2].address;
+    world.admin_wants(format!("CFG REPLICA REMOVE shard-1 {removed}"));
+    world.wait_until(|world| world.core.log.state().groups().all(|group| !group.members.contains_key(&removed)))?;
+    world.sever_from_nodes(A0);
+    world.sever_from_nodes(A2);
+    world.sever(A0, A1);
+    world.wait(2_000)?;
+    world.stop(A0);
+    world.core.fleet.start(A0, false, LOAD_MS, world.core.now);
+    world.heal();
+    Ok(())
+}
+
 /// `confirming-replicas` is turned on while the nodes cannot reach the primary, which then restarts empty and without its fence.
 fn restarts_unfenced(world: &mut Simulation) -> Outcome {
     for node in 1..=world.core.net.nodes {
@@ -221,6 +256,19 @@ fn restarts_unfenced(world: &mut Simulation) -> Outcome {
     world.stop(A0);
     world.core.fleet.start(A0, false, LOAD_MS, world.core.now);
     world.wait(3_000)?;
+    world.heal();
+    Ok(())
+}
+
+/// The primary loses its replica, and the nodes let it accept writes alone. Then they lose it too. Nothing can stop its writes now, so
+/// the replica must not replace it.
+fn lone_primary_is_cut_off(world: &mut Simulation) -> Outcome {
+    world.wait(8_000)?;
+    world.wait_until(|world| world.core.fleet.servers[A0].minimum.is_set())?;
+    world.sever(A0, A1);
+    world.wait_until(|world| !world.core.fleet.servers[A0].minimum.is_set())?;
+    world.sever_from_nodes(A0);
+    world.wait(20_000)?;
     world.heal();
     Ok(())
 }

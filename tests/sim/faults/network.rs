@@ -85,13 +85,18 @@ impl Simulation {
     }
 
     pub(super) fn cut_server_from_nodes(&mut self, who: Index) {
+        self.sever_from_nodes(who);
+        self.heal_later();
+    }
+
+    /// Cuts an instance off from all nodes until the network is healed.
+    pub(super) fn sever_from_nodes(&mut self, who: Index) {
         let name = self.name(who);
         self.says(format!("{name} is cut off from all nodes"));
         for node in 1..=self.core.net.nodes {
             self.core.net.cut_to.insert((node, who));
             self.core.net.cut_from.insert((node, who));
         }
-        self.heal_later();
     }
 
     pub(crate) fn cut_server_from_servers(&mut self, who: Index) {

@@ -48,7 +48,7 @@ const FAILING_WORKLOAD_SEEDS: [(&str, u64, &str); 1] = [
 ];
 
 /// The same for the simulator of confirmed writes.
-const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 9] = [
+const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 10] = [
     // A power cut takes the last seconds from the primary's append-only file, in which workers have drained a queue. The file has far
     // more keys than the group, like one that was repaired.
     ("power-cut-undoes-deletions", 459, "is held"),
@@ -61,6 +61,8 @@ const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 9] = [
     // A replaced primary returns with more keys than its group has, because workers have drained a queue.
     ("queue-drained-after-a-failover", 2_583, "is held"),
     ("queue-drained-after-a-failover", 3_371, "is held"),
+    // A replaced primary resyncs, and restarts before the nodes have recorded that. Its keys are compared with those at the failover.
+    ("restart-just-after-the-resync", 7_014, "is held"),
 ];
 
 /// The same for the simulator of merges.
