@@ -182,6 +182,8 @@ impl Regions {
         self.call(BJ, &["SET", &key, "1"]);
         wait_until("a write crosses", FAILOVER, || self.get(NJ, &key) == "1");
         self.call(BJ, &["DEL", &key]);
+        // Until then, a resync can copy the key back to bj, and both regions would be equal with it.
+        wait_until("its deletion crosses", FAILOVER, || self.get(NJ, &key).is_empty());
     }
 
     /// Waits until both primaries have the same; returns the number of keys.
