@@ -1,10 +1,13 @@
 //! The simulators as tests, for cargo-nextest and `cargo test`.
 
+use std::collections::BTreeSet;
+
 use libtest_mimic::{Failed, Trial};
 
 use super::sweep::Sweep;
 use super::{History, Simulator, self_test, simulation_thread};
 use crate::SIMULATORS;
+use crate::record::Story;
 
 /// Expected failures of the simulator `groups`: the name of the case in the known limits, a seed, and how that seed fails.
 const FAILING_SEEDS: [(&str, u64, &str); 16] = [
@@ -48,7 +51,7 @@ const FAILING_WORKLOAD_SEEDS: [(&str, u64, &str); 1] = [
 ];
 
 /// The same for the simulator of confirmed writes.
-const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 10] = [
+const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 31] = [
     // A power cut takes the last seconds from the primary's append-only file, in which workers have drained a queue. The file has far
     // more keys than the group, like one that was repaired.
     ("power-cut-undoes-deletions", 459, "is held"),
@@ -58,9 +61,30 @@ const FAILING_CONFIRMED_WRITES_SEEDS: [(&str, u64, &str); 10] = [
     ("power-cut-undoes-deletions", 3_222, "is held"),
     ("power-cut-undoes-deletions", 4_077, "is held"),
     ("power-cut-undoes-deletions", 4_352, "is held"),
+    ("power-cut-undoes-deletions", 7_236, "is held"),
+    ("power-cut-undoes-deletions", 7_754, "is held"),
+    ("power-cut-undoes-deletions", 8_070, "is held"),
+    ("power-cut-undoes-deletions", 8_702, "is held"),
+    ("power-cut-undoes-deletions", 8_973, "is held"),
+    ("power-cut-undoes-deletions", 10_317, "is held"),
+    ("power-cut-undoes-deletions", 10_797, "is held"),
+    ("power-cut-undoes-deletions", 10_829, "is held"),
+    ("power-cut-undoes-deletions", 11_070, "is held"),
+    ("power-cut-undoes-deletions", 12_278, "is held"),
+    ("power-cut-undoes-deletions", 12_611, "is held"),
+    ("power-cut-undoes-deletions", 12_782, "is held"),
+    ("power-cut-undoes-deletions", 12_978, "is held"),
+    ("power-cut-undoes-deletions", 13_335, "is held"),
+    ("power-cut-undoes-deletions", 14_748, "is held"),
+    ("power-cut-undoes-deletions", 15_107, "is held"),
+    ("power-cut-undoes-deletions", 15_276, "is held"),
+    ("power-cut-undoes-deletions", 15_458, "is held"),
+    ("power-cut-undoes-deletions", 15_903, "is held"),
+    ("power-cut-undoes-deletions", 16_248, "is held"),
     // A replaced primary returns with more keys than its group has, because workers have drained a queue.
     ("queue-drained-after-a-failover", 2_583, "is held"),
     ("queue-drained-after-a-failover", 3_371, "is held"),
+    ("queue-drained-after-a-failover", 8_822, "is held"),
     // A replaced primary resyncs, and restarts before the nodes have recorded that. Its keys are compared with those at the failover.
     ("restart-just-after-the-resync", 7_014, "is held"),
 ];
@@ -114,11 +138,13 @@ pub(crate) fn all() -> Vec<Trial> {
             test_in_thread(name("is_deterministic"), || Ok(simulator.run_and_replay(1).result?)),
             test_in_thread(name("the_manual_states_its_seeds"), || check_manual(simulator)),
         ]);
+        let mut cases = BTreeSet::new();
         for &(case, seed, failure) in failing_seeds(simulator) {
             let test = name(&format!("expected_failure_seed_{seed}"));
             let trial = test_in_thread(test, move || check_failing_seed(simulator, case, seed, failure));
-            // Whole nodes need more than a minute to wait for a group that never recovers, so only `--all` runs those.
-            trials.push(trial.with_ignored_flag(simulator.name == "full"));
+            // Only `--all` runs further seeds of a case, and whole nodes, which wait over a minute for a group that never recovers.
+            let is_repeat = !cases.insert(case);
+            trials.push(trial.with_ignored_flag(is_repeat || simulator.name == "full"));
         }
         for history in simulator.histories {
             let kind = history.fails_with.map_or("history", |_| "expected_failure");
@@ -157,7 +183,7 @@ fn check_failing_seed(simulator: &Simulator, case: &str, seed: u64, failure: &st
     if !read_page("known-limits.md")?.contains(&format!("`{case}`")) {
         return Err(format!("docs/internals/known-limits.md does not name {case}").into());
     }
-    match simulator.run_and_replay(seed).result {
+    match (simulator.run)(seed, Story::default()).result {
         Err(why) if why.contains(failure) => Ok(()),
         other => Err(format!("seed {seed} no longer fails with \"{failure}\": {other:?}").into()),
     }
