@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cfgserver_io::lock;
-use cfgserver_model::DurationMs;
 use cfgserver_model::pools::is_relay_key;
 use cfgserver_model::replies::parse_info;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::writes::MemberType;
+use cfgserver_model::{DurationMs, InstanceInfo};
 use cfgserver_relay::{DIGEST_SCRIPT, FillMode, MEMBER_TYPES, Relay, script_with_limits};
 use tracing::error;
 
@@ -144,22 +144,16 @@ impl KeyScanner<'_> {
 
     /// Compares all keys, and returns the number of those whose values could not be compared.
     /// Without a request, a cache is left alone if the comparison would count as a use of each key.
+    /// A comparison also has no result if a side begins to evict meanwhile.
     async fn compare(&self, is_hurried: bool) -> Result<Option<u64>, RelayStopReason> {
         let count = if is_hurried { HURRIED_KEYS } else { COMPARED_KEYS };
         self.wait_for_turn(0, is_hurried).await;
         let (mut both, mut suspects, mut skipped) = (self.connect().await?, Vec::new(), 0);
-        let mut evicts = [false; 2];
-        for (primary, evicts) in both.iter_mut().zip(&mut evicts) {
-            let reply = primary.query(request(["INFO"]), BULK_REPLY_TIMEOUT).await?;
-            let info =
-                parse_info(reply.as_text().unwrap_or_default().as_bytes()).map_err(|_| primary.unexpected_reply())?;
-            // Check memory too: a promoted replica's `evicted_keys` omits the evictions of its former primary.
-            let is_full = info.memory.evicts && info.memory.limit > 0 && info.memory.used > info.memory.limit / 10 * 9;
-            *evicts = info.evicted_keys > 0 || is_full;
-            if *evicts && !is_hurried && !info.release.has_no_touch() {
-                return Ok(None);
-            }
+        let infos = read_infos(&mut both).await?;
+        if !is_hurried && infos.iter().any(|info| is_evicting(info) && !info.release.has_no_touch()) {
+            return Ok(None);
         }
+        let evicts = infos.each_ref().map(is_evicting);
         for side in 0..2 {
             let mut cursor = Some(arg(FIRST_CURSOR));
             while let Some(from) = cursor {
@@ -172,15 +166,17 @@ impl KeyScanner<'_> {
                     own != other && !is_evicted
                 };
                 suspects.extend(by_digests(&mut both, &keys, differs).await?);
-                if suspects.len() >= SUSPECTS_MAX {
-                    self.look_again(&mut both, std::mem::take(&mut suspects), evicts).await?;
+                if suspects.len() >= SUSPECTS_MAX
+                    && !self.look_again(&mut both, std::mem::take(&mut suspects), evicts).await?
+                {
+                    return Ok(None);
                 }
                 self.wait_for_turn(keys.len(), is_hurried).await;
                 cursor = next;
             }
         }
-        self.look_again(&mut both, suspects, evicts).await?;
-        Ok(Some(skipped))
+        let is_valid = self.look_again(&mut both, suspects, evicts).await?;
+        Ok(is_valid.then_some(skipped))
     }
 
     async fn wait_for_turn(&self, keys: usize, is_hurried: bool) {
@@ -198,15 +194,16 @@ impl KeyScanner<'_> {
 
     /// Rechecks differing keys, most of which differ only because a write is in flight. Keys that
     /// still differ without any write are copied. That is no defect where a side `evicts`: a counter
-    /// that it has evicted begins again there.
+    /// that it has evicted begins again there. Returns `false`, and copies nothing, if another side
+    /// has begun to evict: the suspects then include its evicted keys.
     async fn look_again(
         &self,
         both: &mut PrimaryPair,
         mut suspects: Vec<Bytes>,
         evicts: [bool; 2],
-    ) -> Result<(), RelayStopReason> {
+    ) -> Result<bool, RelayStopReason> {
         if suspects.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
         suspects.sort();
         suspects.dedup();
@@ -214,6 +211,9 @@ impl KeyScanner<'_> {
         self.shared.wakeup.notify_one();
         tokio::time::sleep(SETTLE).await;
         let still = by_digests(both, &suspects, |[own, other]| own != other).await?;
+        if read_infos(both).await?.iter().zip(evicts).any(|(info, evicted)| is_evicting(info) && !evicted) {
+            return Ok(false);
+        }
         lock(&self.shared.relay).probe_follower_stream();
         self.shared.wakeup.notify_one();
         tokio::time::sleep(SETTLE).await;
@@ -224,8 +224,23 @@ impl KeyScanner<'_> {
             error!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = defects.len(), "keys diverged for no known reason, copying them");
             lock(account).record_diverged_keys(&defects, &pair.server, keeper.clock.wall());
         }
-        Ok(())
+        Ok(true)
     }
+}
+
+async fn read_infos([decider, follower]: &mut PrimaryPair) -> Result<[InstanceInfo; 2], RelayStopReason> {
+    Ok([read_info(decider).await?, read_info(follower).await?])
+}
+
+async fn read_info(primary: &mut PrimaryConnection) -> Result<InstanceInfo, RelayStopReason> {
+    let reply = primary.query(request(["INFO"]), BULK_REPLY_TIMEOUT).await?;
+    parse_info(reply.as_text().unwrap_or_default().as_bytes()).map_err(|_| primary.unexpected_reply())
+}
+
+fn is_evicting(info: &InstanceInfo) -> bool {
+    // Check memory too: a promoted replica's `evicted_keys` omits the evictions of its former primary.
+    let is_full = info.memory.evicts && info.memory.limit > 0 && info.memory.used > info.memory.limit / 10 * 9;
+    info.evicted_keys > 0 || is_full
 }
 
 /// Returns the keys for which `counts` accepts the digests from the decider and the follower. An

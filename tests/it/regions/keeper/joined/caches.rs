@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cfgserver_test_support::{FAILOVER, Lab, Value, now, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, Value, holds_for, now, wait_until};
 
 use super::regions::{BJ, NJ, Regions};
 
@@ -82,6 +82,25 @@ fn a_policy_that_evicts_at_random_gets_nothing_sent_back() {
     regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
     regions.wait_running();
     assert!(!has_got_keys_back(&regions));
+}
+
+#[test]
+fn a_cache_that_begins_to_evict_during_a_comparison_raises_no_alarm() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = caches_with(&lab, "volatile-random");
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", "0"]);
+    let script = "for number = 1, 2000 do redis.call('SET', number, string.rep('x', 1000), 'EX', 3600) end";
+    regions.call(BJ, &["EVAL", script, "0"]);
+    regions.wait_running();
+    regions.call(BJ, &["CONFIG", "RESETSTAT"]);
+    wait_until("a comparison has begun", 2 * FAILOVER, || {
+        regions.call(BJ, &["INFO", "commandstats"]).info("cmdstat_scan").is_some()
+    });
+    let limit = (number(&regions, "used_memory") - 500_000).to_string();
+    regions.call(NJ, &["CONFIG", "SET", "maxmemory", &limit]);
+    wait_until("keys are evicted", FAILOVER, || number(&regions, "evicted_keys") > 100);
+    holds_for("no key is copied", Duration::from_secs(10), || !has_got_keys_back(&regions));
+    assert!(!regions.run(&["status"]).1.contains("a bug in cfgserver"));
 }
 
 /// `allkeys-random` should get nothing sent back either. But it also evicts the mark, which restarts the relay, and a relay that starts
