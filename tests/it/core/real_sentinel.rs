@@ -26,11 +26,7 @@ struct Sentinel {
 impl Sentinel {
     /// `None` when there is no redis-server on this machine.
     fn start() -> Option<Self> {
-        let version = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
-        if version.is_err() {
-            let all = std::env::var("CFGSERVER_TEST_ALL").is_ok_and(|value| value == "1");
-            assert!(!all, "redis-server is not on PATH");
-            println!("skipped: redis-server is not on PATH");
+        if !cfgserver_test_support::has_program("redis-server") {
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");

@@ -30,6 +30,7 @@ mod subscriber;
 mod timing;
 
 use std::cell::RefCell;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -78,7 +79,7 @@ impl Lab {
             return None;
         }
         if std::env::var_os("CFGSERVER_TEST_PROGRAM").is_some() {
-            eprintln!("skipped: only the test build has stop points, and CFGSERVER_TEST_PROGRAM names another one");
+            report_skip("only the test build has stop points, and CFGSERVER_TEST_PROGRAM names another one");
             return None;
         }
         Self::open()
@@ -169,7 +170,13 @@ pub fn has_program(name: &str) -> bool {
 /// Says that a test is skipped; under `CFGSERVER_TEST_ALL` that is a failure.
 pub fn skip(reason: &str) {
     assert!(std::env::var_os("CFGSERVER_TEST_ALL").is_none(), "nothing may be skipped here, but {reason}");
-    eprintln!("skipped: {reason}");
+    report_skip(reason);
+}
+
+/// `cargo test` counts a skipped test as passed, and would hide the output of `eprintln!`.
+fn report_skip(reason: &str) {
+    let line = format!("skipped {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 /// The real clock of the tests.

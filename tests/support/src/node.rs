@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use super::{Client, Lab, SOON, Service, Site, Value, wait_until};
+use super::{Client, Lab, SOON, Service, Site, Value, report_skip, wait_until};
 
 /// How to start a node. The listen address and the data directory follow from the port.
 #[derive(Clone, Debug, Default)]
@@ -396,13 +396,13 @@ pub fn program() -> String {
 /// The program of an earlier release, or `None` after saying that there is none here.
 pub fn released(version: &str) -> Option<String> {
     let Ok(folder) = std::env::var("CFGSERVER_TEST_RELEASES") else {
-        eprintln!("skipped: only scripts/test --all builds earlier releases");
+        report_skip("only scripts/test --all builds earlier releases");
         return None;
     };
     let program = Path::new(&folder).join(format!("cfgserver-{version}"));
     if !program.exists() {
         // The script has warned: a clone without history has no sources of earlier releases.
-        eprintln!("skipped: there is no {}", program.display());
+        report_skip(&format!("there is no {}", program.display()));
         return None;
     }
     Some(program.to_string_lossy().into_owned())

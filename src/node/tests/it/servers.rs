@@ -21,13 +21,7 @@ pub(crate) struct Server {
 
 /// Whether redis-server is here. When not, says so, and fails where nothing may be skipped.
 pub(crate) fn redis_is_missing() -> bool {
-    let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
-    if found.is_ok() {
-        return false;
-    }
-    println!("skipped: redis-server is not installed");
-    assert!(std::env::var_os("CFGSERVER_TEST_ALL").is_none(), "redis-server is not installed");
-    true
+    !cfgserver_test_support::has_program("redis-server")
 }
 
 fn has_line(info: &RedisReply, line: &str) -> bool {

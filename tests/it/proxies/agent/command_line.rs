@@ -1,6 +1,6 @@
 //! The subcommands, exit codes and error texts of `cfgserver agent`.
 
-use cfgserver_test_support::{Lab, cfgserver};
+use cfgserver_test_support::{Lab, cfgserver, has_program};
 
 use super::Agent;
 
@@ -13,6 +13,9 @@ fn text(bytes: &[u8]) -> String {
 
 #[test]
 fn check_prints_the_configuration_and_the_followed_groups_without_writing_files() {
+    if !has_program("nutcracker") {
+        return;
+    }
     let world = Lab::bare();
     let agent = Agent::new(&world, &[11], PROXY);
     let servers =

@@ -75,6 +75,9 @@ fn a_new_server_waits_for_the_cluster_and_gets_its_keys_then() {
 
 #[test]
 fn check_names_the_share_of_keys_that_would_move() {
+    if !has_program("nutcracker") {
+        return;
+    }
     let lab = Lab::bare();
     let node = FakeNode::start(&lab, "c", &[("shop-s0", 11, 1), ("shop-s1", 12, 1)]);
     node.change(|script| _ = script.pools.insert("shop".to_owned(), topology(5, &[11, 12])));
@@ -94,7 +97,7 @@ fn check_names_the_share_of_keys_that_would_move() {
 
 #[test]
 fn a_proxy_follows_the_groups_that_import_has_made_for_its_servers() {
-    let lab = Lab::bare();
+    let Some(lab) = Lab::open() else { return };
     let mut cluster = Cluster::start(&lab, 1);
     let group = Group::start(&lab, "shop-s0", 1);
     cluster.monitor(&group, 1_000);

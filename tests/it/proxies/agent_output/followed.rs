@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cfgserver_agent::{ApplyOutcome, Config, ProxyOutput, RoutingTable, TrackedTopology};
 use cfgserver_io::watch;
+use cfgserver_test_support::has_program;
 
 use super::folder::{AgentFolder, at, eventually, moved, open, refused, table};
 use super::names::RESTARTED;
@@ -119,6 +120,9 @@ async fn a_host_name_does_not_follow_a_new_primary_with_the_ring_from_before_a_s
 
 #[tokio::test]
 async fn a_host_name_moves_only_when_the_proxy_has_restarted_with_the_ring_of_a_split() {
+    if !has_program("nutcracker") {
+        return;
+    }
     let folder = folder();
     folder.write("hosts", "127.0.0.1 localhost\n");
     let mut output = started(&folder.config(RESTARTED), &known(document(5, "fnv1a_64", &TWO))).await;

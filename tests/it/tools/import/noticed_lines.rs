@@ -114,7 +114,7 @@ fn a_managed_group_forgets_its_lines() {
 
 #[test]
 fn a_running_sentinel_passes_on_its_host_names_and_reveals_its_users() {
-    let world = Lab::bare();
+    let Some(world) = Lab::open() else { return };
     let node = Node::alone(&world);
     let lines = format!(
         "sentinel resolve-hostnames yes\nsentinel announce-hostnames yes\nsentinel monitor a localhost {} 1\nuser app on >hush +@all",
@@ -130,7 +130,7 @@ fn a_running_sentinel_passes_on_its_host_names_and_reveals_its_users() {
 
 #[test]
 fn the_packaged_file_needs_no_waiver_after_sentinel_has_rewritten_it() {
-    let world = Lab::bare();
+    let Some(world) = Lab::open() else { return };
     let node = Node::alone(&world);
     let lines = format!(
         "protected-mode no\nsentinel monitor a 127.0.0.1 {} 2\nacllog-max-len 128\nsentinel deny-scripts-reconfig yes\n\
